@@ -22,14 +22,14 @@ RACE_TEST = $(WITH_CGO) GORACE=atexit_sleep_ms=0 $(GO_TEST) -race
 
 PACKAGES = $(patsubst github.com/carillon-scheduler/carillon%,.%,$(shell $(GO) list ./...))
 # The tests of these packages only compute, and have no timeouts in real time.
-PURE = ./fsm ./wheel ./cron ./internal/base/tzdata ./internal/base/tzdata/gen ./integration/sim
+PURE = ./fsm ./wheel ./cron ./cron/tzdata ./cron/tzdata/gen ./integration/sim
 # $(call concurrent,DIRS) lists the packages under DIRS whose code or tests start goroutines, directly or by starting a server.
 # The race detector would only slow the other packages down.
 STARTS_GOROUTINES = ^[[:space:]]*go [[:alpha:](]|\.Go\(|AfterFunc\(|httptest\.New[[:alpha:]]*Server|synctest\.|node\.(Start|Run)\(|clienttest\.
 concurrent = $(filter-out $(PURE),$(filter $(PACKAGES),$(patsubst %/,./%,$(sort $(dir \
   $(shell grep -rlE --include='*.go' '$(STARTS_GOROUTINES)' $(1)))))))
 # These packages have tests of memory use that need cgo, and that a race build leaves out.
-ALSO_WITHOUT_RACE = ./store ./node/internal/backupcheck
+ALSO_WITHOUT_RACE = ./store ./node/backup/restore
 
 # These packages take longest, so they start first and the others run beside them.
 FIRST = ./integration ./cli ./integration/sim
@@ -201,20 +201,20 @@ bench: build ## Run the one-node benchmarks and print their figures (about an ho
 
 .PHONY: bench-compare
 bench-compare: $(RELEASE_BINARY) build ## Compare the checkout's speed with that of RELEASE, by default the last (15 minutes; see docs/performance.md)
-	$(GO) build -o bin/compare ./bench/compare
+	$(GO) build -o bin/compare ./integration/bench/compare
 	bin/compare -release $(RELEASE_BINARY) -release-name '$(RELEASE_NAME)' -checkout ./carillon $(COMPARE_FLAGS)
 
 .PHONY: bench-peers check-peers lint-peers test-peers
 bench-peers: build ## Compare Carillon with River and NATS (needs Linux, initdb and postgres; PEERS_FLAGS=-h lists the options)
-	cd bench/peers && $(GO) run . -binary ../../carillon $(PEERS_FLAGS)
+	cd integration/bench/peers && $(GO) run . -binary ../../carillon $(PEERS_FLAGS)
 
 check-peers: lint-peers test-peers ## Lint and test that comparison, which is a module of its own
 
 lint-peers:
-	staticcheck=$$($(TOOL) -n staticcheck) && cd bench/peers && $(FAST_GO) vet . && "$$staticcheck" .
+	staticcheck=$$($(TOOL) -n staticcheck) && cd integration/bench/peers && $(FAST_GO) vet . && "$$staticcheck" .
 
 test-peers:
-	cd bench/peers && $(GO_TEST) .
+	cd integration/bench/peers && $(GO_TEST) .
 
 SCALE_DIR ?= carillon-scale
 scale: build ## Grow one node to 1, 10 and 100 million jobs and measure each size (45 GB in SCALE_DIR; run it again to resume)
@@ -259,7 +259,7 @@ lint-python: ## Run ruff and mypy on the Python SDK and its program for test-sdk
 
 .PHONY: lint-js lint-deploy lint-ci vulncheck
 lint-js: lint-ts-format build-example-node integration/console/node_modules ## Type-check and lint the TypeScript SDK, the Node example and the console's script
-	typescript/node_modules/.bin/eslint --max-warnings 0 --config typescript/eslint.config.js bench/sdk
+	typescript/node_modules/.bin/eslint --max-warnings 0 --config typescript/eslint.config.js integration/bench/sdk
 	cd typescript && npm run --silent lint
 	cd examples/node && npm run --silent lint
 	cd integration/console && npm run --silent lint
@@ -289,7 +289,7 @@ gen: ## Generate Go code and the OpenAPI document from the proto files
 	$(TOOL) buf generate --template buf.gen.openapi.yaml
 
 check-gen: gen ## Check that the generated code is up to date
-	@git diff --exit-code -- proto internal/api/openapi/openapi.json || { echo 'generated code is out of date: run make gen and commit'; exit 1; }
+	@git diff --exit-code -- proto rpc/openapi/openapi.json || { echo 'generated code is out of date: run make gen and commit'; exit 1; }
 
 check-compat: test-binary build-ts ## Check the last release's documented interfaces and examples, and the data of every release
 	CARILLON_TEST_BINARY='$(TEST_BINARY)' $(GO) run ./integration/compat check $(RELEASE_COMMIT)

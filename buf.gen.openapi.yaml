@@ -5,6 +5,6 @@ inputs:
     paths:
       - proto/carillon/v1
 plugins:
-  - local: ["go", "run", "./internal/api/openapi/gen"]
-    out: internal/api/openapi
+  - local: ["go", "run", "./rpc/openapi/gen"]
+    out: rpc/openapi
     strategy: all

@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testnode"
 	"github.com/carillon-scheduler/carillon/node"
+	"github.com/carillon-scheduler/carillon/node/testnode"
 )
 
 // accessSession runs commands against a new node that has an admin token.

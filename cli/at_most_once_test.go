@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -22,7 +22,7 @@ func TestAnAtMostOnceJobIsSetShownAndExplained(t *testing.T) {
 	s.prints("", "jobs get charge -o json", exit.OK, `"atMostOnce": +true`)
 	s.Advance(time.Second)
 
-	workers := carillonv1connect.NewWorkerServiceClient(testrpc.Client(http.DefaultClient, "http://"+s.Addr))
+	workers := carillonv1connect.NewWorkerServiceClient(testnet.RPCClient(http.DefaultClient, "http://"+s.Addr))
 	claim := func(id string) *carillonv1.Lease {
 		res, err := workers.Claim(t.Context(), &carillonv1.ClaimRequest{
 			Worker: "w", ClaimId: id, Queues: []string{"default"}, Wait: durationpb.New(time.Minute),

@@ -13,12 +13,12 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testminio"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 )
 
 // startMinIO starts a server with the bucket "backups", and directs the commands to it.
 func startMinIO(t *testing.T) *s3.Client {
-	server, err := testminio.Start(t.TempDir())
+	server, err := testserver.StartMinIO(t.TempDir())
 	backupMust(t, err)
 	t.Cleanup(server.Stop)
 	for name, value := range server.Environment() {

@@ -19,12 +19,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/backup/archive"
+	"github.com/carillon-scheduler/carillon/backup/objstore"
 	"github.com/carillon-scheduler/carillon/cli/internal/backups"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/backup"
-	"github.com/carillon-scheduler/carillon/internal/backup/archive"
-	"github.com/carillon-scheduler/carillon/internal/backup/objstore"
 	"github.com/carillon-scheduler/carillon/internal/launch"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -170,7 +169,7 @@ func TestVerifyListsEveryDamagedFile(t *testing.T) {
 
 // rewriteBackup copies the backup in directory "b" with valid checksums, but without the rows of kind drop, and with the slot map and
 // shard descriptions that change leaves.
-func rewriteBackup(t *testing.T, to string, drop byte, change func(*backup.Description)) {
+func rewriteBackup(t *testing.T, to string, drop byte, change func(*archive.Description)) {
 	ctx := t.Context()
 	source, err := objstore.ParseLocation("b", objstore.S3Options{})
 	backupMust(t, err)
@@ -183,7 +182,7 @@ func rewriteBackup(t *testing.T, to string, drop byte, change func(*backup.Descr
 	description := r.Description()
 	change(&description)
 	for _, shard := range description.Shards {
-		backupMust(t, w.WriteShard(ctx, shard.ID, func(rows io.Writer) (backup.Shard, error) {
+		backupMust(t, w.WriteShard(ctx, shard.ID, func(rows io.Writer) (archive.Shard, error) {
 			err := r.ReadShard(ctx, shard.ID, func(key, value []byte) error {
 				if key[0] == drop {
 					shard.Rows--
@@ -209,11 +208,11 @@ func TestVerifyFindsInconsistentDataInIntactFiles(t *testing.T) {
 	}
 	s.must(words("backup create --to b")...)
 
-	rewriteBackup(t, "timers", 't', func(*backup.Description) {})
+	rewriteBackup(t, "timers", 't', func(*archive.Description) {})
 	wantVerify(t, "--from timers", exit.Failed, `(?s)result +inconsistent.*\.zst +timer .*cluster repair`)
 	wantVerify(t, "--from timers --checksums-only", exit.OK, `result +ok`)
 
-	rewriteBackup(t, "slots", 0, func(d *backup.Description) {
+	rewriteBackup(t, "slots", 0, func(d *archive.Description) {
 		for slot, shard := range d.Slots {
 			d.Slots[slot] = shard%4 + 1
 		}
@@ -221,10 +220,10 @@ func TestVerifyFindsInconsistentDataInIntactFiles(t *testing.T) {
 	wantVerify(t, "--from slots", exit.Failed, `(?s)\.zst +slot +job "cron.*\nand \d+ more\n`)
 	wantVerify(t, "--from slots -o json", exit.Failed, `"problemCount": 258,`)
 
-	rewriteBackup(t, "count", 0, func(d *backup.Description) { d.Shards[0].Jobs++ })
+	rewriteBackup(t, "count", 0, func(d *archive.Description) { d.Shards[0].Jobs++ })
 	wantVerify(t, "--from count", exit.Failed, `but the manifest says`)
 
-	rewriteBackup(t, "level", 0, func(d *backup.Description) { d.Shards[0].Level = 1000 })
+	rewriteBackup(t, "level", 0, func(d *archive.Description) { d.Shards[0].Level = 1000 })
 	wantVerify(t, "--from level", exit.Failed, `level 1000.*use a newer carillon`)
 }
 

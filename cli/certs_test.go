@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
@@ -108,7 +108,7 @@ func TestCertsExplainsBadInput(t *testing.T) {
 func TestSecureLocalClusterPrintsTheEnvironmentOfItsClients(t *testing.T) {
 	testtier.Slow(t)
 	dir := t.TempDir()
-	port, err := freeport.Range(3)
+	port, err := launch.FreePorts(3)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,13 +6,13 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/child"
+	"github.com/carillon-scheduler/carillon/cli/internal/serve"
 	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
 // A Ctrl-C at the demo's terminal must not end its server while the worker still gives back what it holds.
 func TestTheTerminalsSignalsDoNotReachAChild(t *testing.T) {
-	server, err := child.Start(t.Context(), t.TempDir(), launch.AnyPort)
+	server, err := serve.StartChild(t.Context(), t.TempDir(), launch.AnyPort)
 	if err != nil {
 		t.Fatal(err)
 	}

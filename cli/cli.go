@@ -14,34 +14,21 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/about"
 	"github.com/carillon-scheduler/carillon/cli/internal/access"
 	"github.com/carillon-scheduler/carillon/cli/internal/activity"
-	"github.com/carillon-scheduler/carillon/cli/internal/audit"
 	"github.com/carillon-scheduler/carillon/cli/internal/backups"
-	"github.com/carillon-scheduler/carillon/cli/internal/benchmark"
-	"github.com/carillon-scheduler/carillon/cli/internal/certificates"
-	"github.com/carillon-scheduler/carillon/cli/internal/clock"
 	"github.com/carillon-scheduler/carillon/cli/internal/cluster"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
-	"github.com/carillon-scheduler/carillon/cli/internal/contexts"
 	"github.com/carillon-scheduler/carillon/cli/internal/crontab"
-	"github.com/carillon-scheduler/carillon/cli/internal/deadletters"
 	"github.com/carillon-scheduler/carillon/cli/internal/demo"
-	"github.com/carillon-scheduler/carillon/cli/internal/encryption"
 	"github.com/carillon-scheduler/carillon/cli/internal/events"
 	"github.com/carillon-scheduler/carillon/cli/internal/executions"
 	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
 	"github.com/carillon-scheduler/carillon/cli/internal/jobs"
 	"github.com/carillon-scheduler/carillon/cli/internal/outbox"
-	"github.com/carillon-scheduler/carillon/cli/internal/pauses"
 	"github.com/carillon-scheduler/carillon/cli/internal/queues"
-	"github.com/carillon-scheduler/carillon/cli/internal/reconcile"
-	"github.com/carillon-scheduler/carillon/cli/internal/regions"
-	"github.com/carillon-scheduler/carillon/cli/internal/schedules"
 	"github.com/carillon-scheduler/carillon/cli/internal/serve"
-	"github.com/carillon-scheduler/carillon/cli/internal/tenants"
 	"github.com/carillon-scheduler/carillon/cli/internal/worker"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/node"
@@ -60,7 +47,7 @@ func Run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 // newApp returns the command tree of a program that was invoked by name. Commands get their clients from dial. Given the
 // words of a command line, it builds only what that line needs.
 func newApp(name string, dial connection.Dialer, words ...string) *cli.App {
-	completion := about.CompletionCommand()
+	completion := completionCommand()
 	if slices.Contains(words, completion.Name) {
 		words = nil // The script for fish lists every command and flag.
 	}
@@ -88,34 +75,34 @@ func newApp(name string, dial connection.Dialer, words ...string) *cli.App {
 			worker.WorkCommand(dial),
 			worker.RelayCommand(dial),
 			outbox.Command(dial),
-			benchmark.Command(),
+			benchCommand(),
 			jobfiles.ApplyCommand(),
 			jobs.Command(),
-			schedules.Command(),
+			jobs.ScheduleCommand(),
 			activity.TasksCommand(),
 			executions.Command(),
-			deadletters.Command(),
+			executions.DeadLettersCommand(),
 			queues.Command(),
 			activity.ThroughputCommand(),
-			tenants.Command(),
-			pauses.Command(),
+			queues.TenantsCommand(),
+			queues.PauseCommand(),
 			cluster.Command(),
-			regions.Command(dial),
-			clock.Command(),
+			cluster.RegionCommand(dial),
+			cluster.ClockCommand(),
 			activity.WorkersCommand(),
 			events.Command(dial),
 			events.NotifyCommand(dial),
 			backups.Command(),
-			reconcile.Command(),
+			jobs.ReconcileCommand(),
 			jobfiles.ConvertCommand(),
 			access.AuthCommand(),
 			access.TokensCommand(),
 			access.BindingsCommand(),
-			audit.Command(),
-			certificates.Command(),
-			encryption.Command(),
-			contexts.Command(dial),
-			about.VersionCommand(),
+			access.AuditCommand(),
+			access.CertsCommand(),
+			cluster.EncryptionCommand(),
+			contextsCommand(dial),
+			versionCommand(),
 			completion,
 		},
 	}, node.Version, dial, words...)

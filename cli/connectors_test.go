@@ -20,9 +20,9 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/base/dburl"
 	"github.com/carillon-scheduler/carillon/internal/launch"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testnode"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
+	"github.com/carillon-scheduler/carillon/node/testnode"
 )
 
 const trioToken = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFG"

@@ -13,7 +13,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 )
 
 // lastRequest is a transport that notes where a request would go, and responds with an empty message.
@@ -29,7 +29,7 @@ func (l *lastRequest) Do(req *http.Request) (*http.Response, error) {
 func runOffline(t *testing.T, want int, line string) (output string, sent lastRequest) {
 	t.Helper()
 	var out strings.Builder
-	p := &invocation{stdout: &out, stderr: &out, transport: testrpc.SkipVersionCheck(&sent)}
+	p := &invocation{stdout: &out, stderr: &out, transport: testnet.SkipVersionCheck(&sent)}
 	if code := p.run(t.Context(), words("carillon "+line)); code != want {
 		t.Errorf("%s: exit %d, want %d\n%s", line, code, want, &out)
 	}

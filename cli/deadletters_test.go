@@ -12,7 +12,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
-	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
+	"github.com/carillon-scheduler/carillon/node/faulty"
 )
 
 // A purge whose answer is lost is tried again and gets that answer. A new purge of the same id is a failure.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
+	"github.com/carillon-scheduler/carillon/node/faulty"
 )
 
 // leafCommands returns every command that has no subcommands, by its name without "carillon".

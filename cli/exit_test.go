@@ -7,10 +7,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/child"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/cli/internal/spelling"
+	"github.com/carillon-scheduler/carillon/cli/internal/serve"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/launch"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
@@ -19,7 +18,7 @@ import (
 func TestAnErrorSaysWhatToDoNext(t *testing.T) {
 	address := testserver.Addr(t)
 	dir := t.TempDir()
-	server, err := child.Start(t.Context(), dir, launch.AnyPort)
+	server, err := serve.StartChild(t.Context(), dir, launch.AnyPort)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +58,7 @@ func TestSynonymsAreOfWordsThatExist(t *testing.T) {
 		}
 	}
 	walk(newApp("carillon", client.New).Commands)
-	for word, meanings := range spelling.Synonyms {
+	for word, meanings := range flags.Synonyms {
 		for _, meaning := range meanings {
 			if !known[meaning] {
 				t.Errorf("%q stands for %q, which is no command or flag", word, meaning)

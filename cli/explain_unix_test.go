@@ -16,7 +16,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -32,7 +32,7 @@ const awkwardTenant, awkwardQueue, awkwardJob = "-t{1..2}", "-q{1..2}", "-j{1..2
 func newExplainScene(t *testing.T, opts ...clienttest.Option) explainScene {
 	server, transport := clienttest.Start(t, opts...), &http.Transport{}
 	t.Cleanup(transport.CloseIdleConnections)
-	workers := carillonv1connect.NewWorkerServiceClient(testrpc.Client(&http.Client{Transport: transport}, "http://"+strings.TrimPrefix(server.Addr, "http://")))
+	workers := carillonv1connect.NewWorkerServiceClient(testnet.RPCClient(&http.Client{Transport: transport}, "http://"+strings.TrimPrefix(server.Addr, "http://")))
 	return explainScene{realServer{server, t}, workers}
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/jobs"
-	"github.com/carillon-scheduler/carillon/cli/internal/pauses"
+	"github.com/carillon-scheduler/carillon/cli/internal/queues"
 	"github.com/carillon-scheduler/carillon/cli/internal/worker"
 	"github.com/carillon-scheduler/carillon/client"
 )
@@ -42,7 +42,7 @@ func TestFlagsOfFieldsExist(t *testing.T) {
 
 func TestErrorsNameFlags(t *testing.T) {
 	create := jobs.Command().Subcommands[0]
-	resume := &cmd.Command{Flags: []flags.Flag{pauses.RuleFlag}, ArgsUsage: "ID"}
+	resume := &cmd.Command{Flags: []flags.Flag{queues.PauseRuleFlag}, ArgsUsage: "ID"}
 	requeue, work := &cmd.Command{ArgsUsage: "[ID...]"}, worker.WorkCommand(client.New)
 	for _, c := range []struct {
 		command *cmd.Command

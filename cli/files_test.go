@@ -15,7 +15,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
-	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
+	"github.com/carillon-scheduler/carillon/node/faulty"
 )
 
 func writeFile(t *testing.T, name, body string) string {

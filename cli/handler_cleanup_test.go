@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -21,7 +21,7 @@ func TestACleanupTimeoutIsSetShownAndSkipped(t *testing.T) {
 	s.prints("", "jobs update order --in 0s --cleanup-timeout 10m", exit.OK, `cleanup timeout +10m`)
 	s.prints("", "jobs get order -o json", exit.OK, `"cleanupTimeout": +"600s"`)
 	s.Advance(time.Second)
-	workers := carillonv1connect.NewWorkerServiceClient(testrpc.Client(http.DefaultClient, "http://"+s.Addr))
+	workers := carillonv1connect.NewWorkerServiceClient(testnet.RPCClient(http.DefaultClient, "http://"+s.Addr))
 	res, err := workers.Claim(t.Context(), &carillonv1.ClaimRequest{
 		Worker: "w", Queues: []string{"default"}, Wait: durationpb.New(time.Minute),
 	})

@@ -9,7 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/spelling"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/client"
 )
 
@@ -97,7 +97,7 @@ func TestUnknownCommandsSuggestTheRightOne(t *testing.T) {
 }
 
 func TestTopicsSuggestCommandsThatExist(t *testing.T) {
-	for topic, lines := range spelling.Topics {
+	for topic, lines := range flags.Topics {
 		for _, line := range lines {
 			if help := helpOf(t, line); !strings.HasPrefix(help, "NAME:") {
 				t.Errorf("%s suggests %q:\n%s", topic, line, help)

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
-	"github.com/carillon-scheduler/carillon/cli/internal/reconcile"
+	"github.com/carillon-scheduler/carillon/cli/internal/jobs"
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -69,7 +69,7 @@ func TestReconcileSaysWhenRetentionLimitsIt(t *testing.T) {
 func TestReconcileCountsAllGapsButPrintsOnlySome(t *testing.T) {
 	s := startReal(t)
 	var lines strings.Builder
-	for i := range reconcile.GapsPerPage + 1 {
+	for i := range jobs.GapsPerPage + 1 {
 		fmt.Fprintf(&lines, `{"id": "job-%d", "schedule": {"delay": "0s"}}`+"\n", i)
 	}
 	s.expect(lines.String(), "jobs import -", exit.OK)

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/child"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/serve"
 	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
@@ -24,7 +24,7 @@ func TestARescueThatIsNone(t *testing.T) {
 	rescue(exit.Usage, "data")
 	rescue(exit.Usage, "--output must be", "--data", dir, "-o", "xml")
 	rescue(exit.Failed, "no node has run on it", "--data", dir, "--yes")
-	server, err := child.Start(t.Context(), dir, launch.AnyPort)
+	server, err := serve.StartChild(t.Context(), dir, launch.AnyPort)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/selection"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -26,7 +26,7 @@ import (
 // failAll fails the ready executions of a queue in a handler named after it. Those whose job has "dead" in its id are not retried.
 func (s realServer) failAll(queue string) {
 	s.t.Helper()
-	workers := carillonv1connect.NewWorkerServiceClient(testrpc.Client(http.DefaultClient, "http://"+s.Addr))
+	workers := carillonv1connect.NewWorkerServiceClient(testnet.RPCClient(http.DefaultClient, "http://"+s.Addr))
 	for {
 		claim := &v1.ClaimRequest{Worker: "w", Queues: []string{queue}, MaxExecutions: 100}
 		res, err := workers.Claim(s.t.Context(), claim)

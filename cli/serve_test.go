@@ -6,8 +6,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/child"
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
+	"github.com/carillon-scheduler/carillon/cli/internal/serve"
 	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
@@ -33,7 +33,7 @@ func TestServeVariablesMeanNothingElse(t *testing.T) {
 func TestTheDemosServerIgnoresTheSettingsOfARealNode(t *testing.T) {
 	t.Setenv("CARILLON_SERVE_CONFIG", "missing.yaml")
 	t.Setenv("CARILLON_SHARDS", "0")
-	server, err := child.Start(t.Context(), t.TempDir(), launch.AnyPort)
+	server, err := serve.StartChild(t.Context(), t.TempDir(), launch.AnyPort)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -17,7 +17,7 @@ import (
 // failHead fails the next execution of the queue "ledger" permanently, and returns its id.
 func (s realServer) failHead(wantJob string) string {
 	s.t.Helper()
-	ctx, api := s.t.Context(), carillonv1connect.NewWorkerServiceClient(testrpc.Client(http.DefaultClient, "http://"+s.Addr))
+	ctx, api := s.t.Context(), carillonv1connect.NewWorkerServiceClient(testnet.RPCClient(http.DefaultClient, "http://"+s.Addr))
 	res, err := api.Claim(ctx, &carillonv1.ClaimRequest{
 		Worker: "w", Queues: []string{"ledger"}, MaxExecutions: 1, Wait: durationpb.New(30 * time.Second),
 	})

@@ -12,8 +12,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
+	"github.com/carillon-scheduler/carillon/node/faulty"
 )
 
 func TestCommandTimeoutOnAJobDefinitionGetsAWarning(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
+	"github.com/carillon-scheduler/carillon/node/faulty"
 )
 
 // These take the process's signals, which no bubble of time bears.

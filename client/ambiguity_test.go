@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
+	"github.com/carillon-scheduler/carillon/node/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

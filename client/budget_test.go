@@ -13,7 +13,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
+	"github.com/carillon-scheduler/carillon/node/faulty"
 )
 
 // lateServer refuses connections until it starts.

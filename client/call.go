@@ -14,7 +14,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/client/internal/failover"
 	"github.com/carillon-scheduler/carillon/client/internal/transport"
 	"github.com/carillon-scheduler/carillon/internal/api/callspec"
 	"github.com/carillon-scheduler/carillon/internal/api/paging"
@@ -105,10 +104,10 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 		failed = earlier.correct(failed)
 		earlier.record(failed)
 		if !errors.Is(ctx.Err(), context.Canceled) {
-			failover.SetHome(ctx, "")
+			transport.SetHome(ctx, "")
 			c.reroute(at, failed)
 		}
-		if errors.Is(failed, failover.ErrAbandoned) {
+		if errors.Is(failed, transport.ErrAbandoned) {
 			interruptions--
 		}
 		if p.isLengthy() && errors.Is(failed, transport.ErrProxyTimeout) && tries >= len(c.endpoints.URLs) {
@@ -122,7 +121,7 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 		}
 		delay := backoff(tries, failed.RetryAfter)
 		movesOn := failed.shouldFailOver() && tries < len(c.endpoints.URLs)
-		if movesOn || errors.Is(failed, failover.ErrAbandoned) {
+		if movesOn || errors.Is(failed, transport.ErrAbandoned) {
 			delay = 0
 		}
 		if p.retrying != nil {
@@ -187,9 +186,9 @@ func (c *Client) reroute(at uint32, failed *Error) {
 	}
 }
 
-func monitored[Req, Res any](m *failover.Monitor, call method[Req, Res]) method[Req, Res] {
+func monitored[Req, Res any](m *transport.Monitor, call method[Req, Res]) method[Req, Res] {
 	return func(ctx context.Context, req *Req) (*Res, error) {
-		return failover.Watch(ctx, m, func(ctx context.Context) (*Res, error) { return call(ctx, req) })
+		return transport.Watch(ctx, m, func(ctx context.Context) (*Res, error) { return call(ctx, req) })
 	}
 }
 

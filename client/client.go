@@ -17,8 +17,6 @@ import (
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
 
-	"github.com/carillon-scheduler/carillon/client/internal/failover"
-	"github.com/carillon-scheduler/carillon/client/internal/merge"
 	"github.com/carillon-scheduler/carillon/client/internal/transport"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 	"github.com/carillon-scheduler/carillon/proto/codec"
@@ -35,16 +33,16 @@ const DefaultAddress = "http://127.0.0.1:7070"
 // transient failures, as the package documentation describes.
 type Client struct {
 	options   options
-	endpoints *failover.Endpoints
-	prober    failover.Prober
-	leader    *failover.LeaderFinder
-	spreader  *failover.Spreader
-	directory *failover.Directory
+	endpoints *transport.Endpoints
+	prober    transport.Prober
+	leader    *transport.LeaderFinder
+	spreader  *transport.Spreader
+	directory *transport.Directory
 	// monitors and revisions have one element per endpoint.
-	monitors  []*failover.Monitor
-	revisions []*failover.RevisionCheck
+	monitors  []*transport.Monitor
+	revisions []*transport.RevisionCheck
 	budget    *budget
-	creates   *merge.Merger[*pendingCreate]
+	creates   *merger[*pendingCreate]
 	warnings  *warningLog
 
 	rpc        *connect.Client
@@ -170,7 +168,7 @@ func New(address string, opts ...Option) (*Client, error) {
 			return nil, errors.New("make client: WithTLS cannot be combined with WithTransport; configure TLS in the transport and use https addresses")
 		}
 	}
-	eps, err := failover.ParseEndpoints(cmp.Or(strings.TrimSpace(address), strings.TrimPrefix(DefaultAddress, "http://")), scheme)
+	eps, err := transport.ParseEndpoints(cmp.Or(strings.TrimSpace(address), strings.TrimPrefix(DefaultAddress, "http://")), scheme)
 	if err != nil {
 		return nil, fmt.Errorf("make client: %w", err)
 	}
@@ -185,7 +183,7 @@ func New(address string, opts ...Option) (*Client, error) {
 	}
 	c.connect(&transport.EndpointDoer{Next: doer})
 	c.closed, c.close = context.WithCancel(context.Background())
-	c.creates = merge.New(c.sendCreates, createLimits)
+	c.creates = newMerger(c.sendCreates, createLimits)
 	return c, nil
 }
 
@@ -224,12 +222,12 @@ func (c *Client) connect(doer connecthttp.HTTPClient) {
 	c.splits = carillonv1connect.NewSplitServiceClient(c.rpc)
 	c.regions = carillonv1connect.NewRegionServiceClient(c.rpc)
 
-	c.prober = failover.Prober{Endpoints: c.endpoints, Check: c.check, Probe: c.probe, Role: c.fetchRole}
-	c.leader = failover.NewLeaderFinder(c.prober, c.spawn)
-	c.spreader, c.directory = failover.NewSpreader(c.prober, c.spawn), failover.NewDirectory(c.prober, c.spawn)
+	c.prober = transport.Prober{Endpoints: c.endpoints, Check: c.check, Probe: c.probe, Role: c.fetchRole}
+	c.leader = transport.NewLeaderFinder(c.prober, c.spawn)
+	c.spreader, c.directory = transport.NewSpreader(c.prober, c.spawn), transport.NewDirectory(c.prober, c.spawn)
 	for i := range uint32(len(c.endpoints.URLs)) {
-		c.monitors = append(c.monitors, failover.NewMonitor(i, c.prober, c.spawn))
-		c.revisions = append(c.revisions, failover.NewRevisionCheck(func(ctx context.Context) (bool, error) { return c.checkRevision(ctx, i) }))
+		c.monitors = append(c.monitors, transport.NewMonitor(i, c.prober, c.spawn))
+		c.revisions = append(c.revisions, transport.NewRevisionCheck(func(ctx context.Context) (bool, error) { return c.checkRevision(ctx, i) }))
 	}
 }
 
@@ -260,7 +258,7 @@ func (c *Client) Close() error {
 var _ io.Closer = (*Client)(nil)
 
 // ErrClosed is returned by a batched create on a client that has been closed.
-var ErrClosed = merge.ErrClosed
+var ErrClosed = errMergerClosed
 
 // newKey returns a random idempotency key: 130 bits, as 26 lower-case letters and
 // digits.

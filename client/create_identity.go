@@ -8,7 +8,7 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/client/internal/ownkey"
+	"github.com/carillon-scheduler/carillon/client/internal/journal"
 	"github.com/carillon-scheduler/carillon/internal/api/jobid"
 	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -63,16 +63,16 @@ func refuseOwnKey(ctx context.Context, receipt *carillonv1.JobReceipt) error {
 	if receipt.GetOutcome() != carillonv1.CreateOutcome_CREATE_OUTCOME_EXISTS {
 		return nil
 	}
-	own := ownkey.Running(ctx)
+	own := journal.RunningJob(ctx)
 	if receipt.GetTenant() != own.Tenant || receipt.GetId() != own.ID {
 		return nil
 	}
 	return notSent(rpcerror.Wrap(connect.CodeFailedPrecondition, own.Refusal()))
 }
 
-// RunningJob implements ownkey.Scope.
-func (s handlerScope) RunningJob() ownkey.Job {
-	return ownkey.Job{Tenant: s.execution.Tenant, Queue: s.execution.queue, ID: s.execution.jobID}
+// RunningJob implements journal.JobScope.
+func (s handlerScope) RunningJob() journal.JobRef {
+	return journal.JobRef{Tenant: s.execution.Tenant, Queue: s.execution.queue, ID: s.execution.jobID}
 }
 
 // needsID reports whether nothing in a job determines its id.

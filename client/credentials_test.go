@@ -20,8 +20,8 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
+	"github.com/carillon-scheduler/carillon/node/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -13,7 +13,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/carillon-scheduler/carillon/client/internal/capture"
 	"github.com/carillon-scheduler/carillon/client/internal/journal"
 	"github.com/carillon-scheduler/carillon/internal/api/jobheader"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -106,7 +105,7 @@ type Execution struct {
 	// client is the worker's. Like hasProgress, it may be nil.
 	client *Client
 	// log is nil unless the worker captures logs.
-	log *capture.Log
+	log *capturedLog
 	// hasJournal is whether there were entries when the attempt began.
 	hasJournal bool
 	// keyScope is what the keys of durable steps derive from.

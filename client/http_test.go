@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
+	"github.com/carillon-scheduler/carillon/node/faulty"
 )
 
 // serve makes a server reachable over HTTP/2 without TLS, as a node is, and counts its connections.

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/api/leaderhint"
+	"github.com/carillon-scheduler/carillon/internal/api/routing"
 )
 
 // hintingNodes adds headers to the responses of a pair, and serves its health checks, except at the host "proxy".
@@ -35,8 +35,8 @@ func withHints(t *testing.T, address string, mark func(host string, h http.Heade
 
 func ledBy(leader string) func(string, http.Header) {
 	return func(host string, h http.Header) {
-		if leaderhint.Write(h, leaderhint.Other); host == leader {
-			leaderhint.Write(h, leaderhint.Self)
+		if routing.WriteLeader(h, routing.LeaderOther); host == leader {
+			routing.WriteLeader(h, routing.LeaderSelf)
 		}
 	}
 }
@@ -74,7 +74,7 @@ func TestCallsReturnToTheFirstNodeWhenLeadersAreSpread(t *testing.T) {
 		spreadAt := time.Now().Add(10 * time.Second)
 		_, c := withHints(t, "a,b", func(host string, h http.Header) {
 			if ledBy("b")(host, h); time.Now().After(spreadAt) {
-				leaderhint.Write(h, leaderhint.None)
+				routing.WriteLeader(h, routing.LeaderNone)
 			}
 		})
 		if moves := createEverySecond(t, c, 100); moves != 2 {

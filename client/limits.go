@@ -3,7 +3,6 @@ package client
 import (
 	"time"
 
-	"github.com/carillon-scheduler/carillon/client/internal/merge"
 	"github.com/carillon-scheduler/carillon/internal/base/truncate"
 )
 
@@ -94,8 +93,8 @@ const (
 // Batching limits for creates, completions, journal writes and last checkpoints. A batch costs a log entry in every shard
 // that it touches, so a few large ones are much cheaper for the server than many small ones.
 var (
-	createLimits     = merge.Limits{Items: 1000, Bytes: 8 << 20, Linger: 20 * time.Millisecond, Gap: time.Millisecond, InFlight: 8}
-	completionLimits = merge.Limits{Items: 1000, Bytes: 8 << 20, Linger: 10 * time.Millisecond, Gap: time.Millisecond, Hold: 50 * time.Millisecond, InFlight: 4}
-	journalLimits    = merge.Limits{Items: 1000, Bytes: 3 << 20, Linger: 10 * time.Millisecond, Gap: time.Millisecond, InFlight: 8}
-	flushLimits      = merge.Limits{Items: maxBeats, Bytes: maxBeatProgress, Linger: 10 * time.Millisecond, InFlight: 4}
+	createLimits     = mergeLimits{Items: 1000, Bytes: 8 << 20, Linger: 20 * time.Millisecond, Gap: time.Millisecond, InFlight: 8}
+	completionLimits = mergeLimits{Items: 1000, Bytes: 8 << 20, Linger: 10 * time.Millisecond, Gap: time.Millisecond, Hold: 50 * time.Millisecond, InFlight: 4}
+	journalLimits    = mergeLimits{Items: 1000, Bytes: 3 << 20, Linger: 10 * time.Millisecond, Gap: time.Millisecond, InFlight: 8}
+	flushLimits      = mergeLimits{Items: maxBeats, Bytes: maxBeatProgress, Linger: 10 * time.Millisecond, InFlight: 4}
 )

@@ -5,7 +5,6 @@ import (
 	"io"
 	"log/slog"
 
-	"github.com/carillon-scheduler/carillon/client/internal/capture"
 	"github.com/carillon-scheduler/carillon/client/internal/journal"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -23,7 +22,7 @@ func Logger(ctx context.Context) *slog.Logger {
 	}
 	logger := e.run.log.With("execution", e.execution.id, "attempt", e.execution.attempt)
 	if log := e.execution.log; log != nil {
-		return slog.New(capture.NewHandler(logger.Handler(), func(context.Context) *capture.Log { return log }))
+		return slog.New(newCaptureHandler(logger.Handler(), func(context.Context) *capturedLog { return log }))
 	}
 	return logger
 }
@@ -35,7 +34,7 @@ func Logger(ctx context.Context) *slog.Logger {
 //	slog.InfoContext(ctx, "sent", "to", address) // anywhere below a handler
 //
 // Without [WorkerConfig.CaptureLogs] it only passes records to next.
-func LogHandler(next slog.Handler) slog.Handler { return capture.NewHandler(next, logOf) }
+func LogHandler(next slog.Handler) slog.Handler { return newCaptureHandler(next, logOf) }
 
 // LogWriter returns a writer whose lines are stored in the log of the attempt that ctx
 // belongs to, for example to capture the output of a child process. Close it before the
@@ -44,11 +43,11 @@ func LogHandler(next slog.Handler) slog.Handler { return capture.NewHandler(next
 // The writer is safe for concurrent use, and never blocks or fails. Without
 // [WorkerConfig.CaptureLogs] it discards everything.
 func LogWriter(ctx context.Context, stream carillonv1.LogStream) io.WriteCloser {
-	return &capture.Writer{Log: logOf(ctx), Stream: stream}
+	return &captureWriter{Log: logOf(ctx), Stream: stream}
 }
 
 // logOf returns the log of the attempt that ctx belongs to, or nil if none is captured.
-func logOf(ctx context.Context) *capture.Log {
+func logOf(ctx context.Context) *capturedLog {
 	if e, ok := ctx.Value(scopeKey{}).(handlerScope); ok {
 		return e.execution.log
 	}

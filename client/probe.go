@@ -7,9 +7,8 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/carillon-scheduler/carillon/client/internal/failover"
 	"github.com/carillon-scheduler/carillon/client/internal/transport"
-	"github.com/carillon-scheduler/carillon/internal/api/leaderhint"
+	"github.com/carillon-scheduler/carillon/internal/api/routing"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -30,34 +29,34 @@ func (c *Client) checkHealth(ctx context.Context, req *emptypb.Empty) (*wrappers
 
 // check calls a node's health service. That is neither rate limited nor traced, so
 // every idle worker can do it often.
-func (c *Client) check(ctx context.Context, index uint32) failover.Health {
+func (c *Client) check(ctx context.Context, index uint32) transport.Health {
 	res, failed := try(transport.WithEndpoint(ctx, c.endpoints.URLs[index]), probeTimeout, c.checkHealth, &emptypb.Empty{})
 	if failed == nil && res.message.GetValue() == notServing {
-		return min(failover.Degraded, healthOf(res, nil))
+		return min(transport.Degraded, healthOf(res, nil))
 	}
 	return healthOf(res, failed)
 }
 
 // fetchRole asks a node's health service who leads.
-func (c *Client) fetchRole(ctx context.Context, index uint32) failover.Role {
+func (c *Client) fetchRole(ctx context.Context, index uint32) transport.Role {
 	res, failed := try(transport.WithEndpoint(ctx, c.endpoints.URLs[index]), probeTimeout, c.checkHealth, &emptypb.Empty{})
 	if failed != nil {
-		return failover.Role{}
+		return transport.Role{}
 	}
-	role := failover.Role{Hint: leaderhint.Read(res.header)}
+	role := transport.Role{Hint: routing.ReadLeader(res.header)}
 	if res.message.GetValue() != notServing && !isIsolated(res.header) {
-		role.Home = res.header.Get(leaderhint.HomeHeader)
+		role.Home = res.header.Get(routing.HomeHeader)
 	}
 	return role
 }
 
 // follow acts on what a successful response from an endpoint says about the leaders and the node's health.
 func (c *Client) follow(ctx context.Context, at uint32, header *connect.Header, res any) {
-	hint := leaderhint.Read(header)
+	hint := routing.ReadLeader(header)
 	c.leader.Observe(at, hint)
 	if isIsolated(header) || hasUnavailableItem(res) {
 		c.monitors[at].Suspect()
-		failover.SetHome(ctx, "")
+		transport.SetHome(ctx, "")
 		return
 	}
 	if !c.options.spread {
@@ -66,26 +65,26 @@ func (c *Client) follow(ctx context.Context, at uint32, header *connect.Header, 
 	c.spreader.Observe(hint)
 	switch res.(type) {
 	case *carillonv1.ClaimResponse, *carillonv1.ExchangeResponse:
-		c.directory.Follow(ctx, header.Get(leaderhint.HomeHeader))
+		c.directory.Follow(ctx, header.Get(routing.HomeHeader))
 	}
 }
 
 // probe examines a node before the client moves to it. It also calls the API, because a
 // proxy may not pass health checks on.
-func (c *Client) probe(ctx context.Context, index uint32) failover.Health {
+func (c *Client) probe(ctx context.Context, index uint32) transport.Health {
 	h := healthOf(try(transport.WithEndpoint(ctx, c.endpoints.URLs[index]), probeTimeout, c.cluster.GetClock, &carillonv1.GetClockRequest{}))
-	if h < failover.Healthy {
+	if h < transport.Healthy {
 		return h
 	}
 	return c.check(ctx, index)
 }
 
-func healthOf[Res any](res response[Res], failed *Error) failover.Health {
+func healthOf[Res any](res response[Res], failed *Error) transport.Health {
 	switch {
 	case failed == nil && isIsolated(res.header), failed != nil && failed.isolated:
-		return failover.Isolated
+		return transport.Isolated
 	case failed != nil && failed.shouldFailOver():
-		return failover.Unreachable
+		return transport.Unreachable
 	}
-	return failover.Healthy
+	return transport.Healthy
 }

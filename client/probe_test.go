@@ -15,9 +15,9 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
-	"github.com/carillon-scheduler/carillon/client/internal/failover"
+	"github.com/carillon-scheduler/carillon/client/internal/transport"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
+	"github.com/carillon-scheduler/carillon/node/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -274,12 +274,12 @@ func TestCallsReturnToTheFirstNodeWhenItHasAnswered(t *testing.T) {
 			}
 		}
 		p.frozen.Store(true)
-		callFor(tryTimeout + 3*failover.MinProbeDelay + failover.MinProbeDelay/2)
+		callFor(tryTimeout + 3*transport.MinProbeDelay + transport.MinProbeDelay/2)
 		if calls, probes := p.count("a GetCluster"), p.count("a GetClock"); calls != 1 || probes != 3 {
 			t.Errorf("the frozen node had %d calls and %d looks, want 1 and 3", calls, probes)
 		}
 		p.frozen.Store(false)
-		callFor(failover.MinProbeDelay)
+		callFor(transport.MinProbeDelay)
 		if c.endpoints.Current() != 0 {
 			t.Error("calls have not returned")
 		}
@@ -290,7 +290,7 @@ func TestCloseEndsALook(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, c := withoutPings(t, "a,b")
 		p.frozen.Store(true)
-		c.endpoints.Leave(0, time.Now().Add(-failover.MinProbeDelay))
+		c.endpoints.Leave(0, time.Now().Add(-transport.MinProbeDelay))
 		began := time.Now()
 		if _, err := c.GetCluster(t.Context(), &carillonv1.GetClusterRequest{}); err != nil {
 			t.Fatal(err)

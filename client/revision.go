@@ -7,7 +7,6 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/client/internal/failover"
 	"github.com/carillon-scheduler/carillon/client/internal/transport"
 	"github.com/carillon-scheduler/carillon/internal/api/callspec"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -47,7 +46,7 @@ func (c *Client) route(ctx context.Context, call *callspec.Call, tries int) (uin
 		defer cancel()
 		return c.revisions[index].Check(ctx)
 	}
-	hasPassed, err := failover.Watch(ctx, c.monitors[at], func(ctx context.Context) (bool, error) { return check(ctx, at, tryTimeout) })
+	hasPassed, err := transport.Watch(ctx, c.monitors[at], func(ctx context.Context) (bool, error) { return check(ctx, at, tryTimeout) })
 	if err != nil {
 		return at, notSent(err)
 	}

@@ -7,13 +7,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/api/leaderhint"
+	"github.com/carillon-scheduler/carillon/internal/api/routing"
 )
 
 // spreadNodes is a cluster in which every host but "follower" leads shards, and claims name a fixed home.
 type spreadNodes struct {
 	*pair
-	hint leaderhint.Hint
+	hint routing.LeaderHint
 	home string
 	// onward, if set, is the home that the home itself names.
 	onward string
@@ -21,14 +21,14 @@ type spreadNodes struct {
 
 func (n spreadNodes) Do(req *http.Request) (*http.Response, error) {
 	return hintingNodes{n.pair, func(host string, h http.Header) {
-		switch leaderhint.Write(h, n.hint); path.Base(req.URL.Path) {
+		switch routing.WriteLeader(h, n.hint); path.Base(req.URL.Path) {
 		case "Check":
 			if host != "follower" {
-				leaderhint.WriteHome(h, host)
+				routing.WriteHome(h, host)
 			}
 		case "Claim", "Exchange":
-			if leaderhint.WriteHome(h, n.home); host == n.home {
-				leaderhint.WriteHome(h, n.onward)
+			if routing.WriteHome(h, n.home); host == n.home {
+				routing.WriteHome(h, n.onward)
 			}
 		}
 	}}.Do(req)
@@ -36,7 +36,7 @@ func (n spreadNodes) Do(req *http.Request) (*http.Response, error) {
 
 func TestProducersSpreadOverTheNodesThatLeadAndStayThere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, clients := WithTransport(spreadNodes{pair: newPair(t), hint: leaderhint.None}), map[uint32]int{}
+		nodes, clients := WithTransport(spreadNodes{pair: newPair(t), hint: routing.LeaderNone}), map[uint32]int{}
 		firstMoves := map[*Client]int{}
 		for range 40 {
 			c := clientOf(t, "follower,a,b", nodes)

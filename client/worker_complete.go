@@ -11,7 +11,6 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/client/internal/merge"
 	"github.com/carillon-scheduler/carillon/client/internal/transport"
 	"github.com/carillon-scheduler/carillon/internal/base/truncate"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -51,13 +50,13 @@ type reporter struct {
 	log    *slog.Logger
 	// first batches first tries, which an exchange may take. Retries are kept apart, so
 	// that claims do not wait for a shard that is known to be unavailable.
-	first, retries *merge.Merger[*completion]
+	first, retries *merger[*completion]
 	backingOff     sync.WaitGroup
 }
 
 func newReporter(ctx context.Context, w *Worker, log *slog.Logger) *reporter {
 	r := &reporter{ctx: ctx, worker: w, log: log}
-	r.first, r.retries = merge.New(r.send, completionLimits), merge.New(r.send, completionLimits)
+	r.first, r.retries = newMerger(r.send, completionLimits), newMerger(r.send, completionLimits)
 	return r
 }
 

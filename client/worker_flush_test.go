@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
+	"github.com/carillon-scheduler/carillon/node/faulty"
 )
 
 func TestAnUnconfirmedCheckpointDelaysTheOutcomeForALimitedTime(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/launch"
+	"github.com/carillon-scheduler/carillon/node/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -149,7 +149,7 @@ func TestTheProbeIsServedWhileTheWorkerRuns(t *testing.T) {
 		return nil
 	})
 	var isBroken atomic.Bool
-	config := client.WorkerConfig{Queues: []string{"default"}, HealthAddress: checked(freeport.Addr()), HealthCheck: func() error {
+	config := client.WorkerConfig{Queues: []string{"default"}, HealthAddress: checked(launch.FreeAddr()), HealthCheck: func() error {
 		if isBroken.Load() {
 			return errors.New("the pool is <closed>")
 		}

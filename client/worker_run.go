@@ -9,13 +9,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/client/internal/capture"
-	"github.com/carillon-scheduler/carillon/client/internal/failover"
-	"github.com/carillon-scheduler/carillon/client/internal/merge"
-	"github.com/carillon-scheduler/carillon/client/internal/throttle"
+	"github.com/carillon-scheduler/carillon/client/internal/transport"
 	"github.com/carillon-scheduler/carillon/internal/api/errorinfo"
 	"github.com/carillon-scheduler/carillon/internal/base/panics"
-	"github.com/carillon-scheduler/carillon/internal/base/stopsignal"
+	"github.com/carillon-scheduler/carillon/internal/base/stopping"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -49,18 +46,18 @@ type run struct {
 
 	reporter  *reporter
 	exchanger exchanger
-	flushes   *merge.Merger[*flush]
+	flushes   *merger[*flush]
 	logs      *logSender
 	stuck     stuckHandlers
 	waits     resultWaits
 	// journalWrites batches the durable steps of all handlers.
-	journalWrites *merge.Merger[*journalWrite]
+	journalWrites *merger[*journalWrite]
 	// atHome marks the contexts of the calls that go to the worker's home.
 	atHome func(context.Context) context.Context
 	// These limit the warnings about jobs from a newer version of the application, by handler.
-	upgradeWarnings throttle.Keys
+	upgradeWarnings warningThrottle
 	// durableWarnings limits the warnings about mistakes in durable handlers.
-	durableWarnings throttle.Keys
+	durableWarnings warningThrottle
 	// handlers counts executions until their handler returns, and executions until
 	// their completion is done. background counts all other goroutines.
 	handlers, executions, background sync.WaitGroup
@@ -72,13 +69,13 @@ func newRun(ctx context.Context, w *Worker, stop context.CancelCauseFunc) *run {
 	r.runQueue = newRunQueue(w.config.Concurrency)
 	r.handler = wrapped(w.handler, w.config.Middleware)
 	r.work, r.endWork = context.WithCancel(context.WithoutCancel(ctx))
-	r.handling, r.endHandling = context.WithCancelCause(context.WithValue(stopsignal.Watch(r.work, ctx), stoppingKey{}, ctx.Done()))
-	r.atHome = failover.NewHome()
+	r.handling, r.endHandling = context.WithCancelCause(context.WithValue(stopping.Watch(r.work, ctx), stoppingKey{}, ctx.Done()))
+	r.atHome = transport.NewHome()
 	r.reporter = newReporter(r.atHome(r.work), w, r.log)
 	r.exchanger = exchanger{client: w.client, reporter: r.reporter}
 	r.logs = newLogSender(w, r.log)
-	r.flushes = merge.New(r.sendFlushes, flushLimits)
-	r.journalWrites = merge.New(r.sendJournalWrites, journalLimits)
+	r.flushes = newMerger(r.sendFlushes, flushLimits)
+	r.journalWrites = newMerger(r.sendJournalWrites, journalLimits)
 	r.stuck = stuckHandlers{after: w.config.StuckAfter, limit: w.config.MaxStuck, stopWorker: stop, abandon: make(chan struct{})}
 	r.waits = resultWaits{slots: w.config.Concurrency, log: r.log, calls: map[*Execution]int{}}
 	return r
@@ -135,7 +132,7 @@ func (r *run) deliver(e *Execution) *delivery {
 	e.cancel, e.client = cancel, r.worker.client
 	e.hasProgress = func() { r.activeLeases.scheduleProgress(e, time.Now()) }
 	if r.worker.config.CaptureLogs {
-		e.log = capture.NewLog(func() { r.logs.enqueue(e) })
+		e.log = newCapturedLog(func() { r.logs.enqueue(e) })
 		e.log.SetMuted(e.isReplay)
 	}
 	ctx = context.WithValue(traceOf(ctx, e), scopeKey{}, handlerScope{r, e})
@@ -220,7 +217,7 @@ func (r *run) execute(ctx context.Context, e *Execution) {
 // then interrupted as at the end of the grace period.
 func (e *Execution) interruptIfSignalled(err error) bool {
 	exit, ok := errors.AsType[*exec.ExitError](err)
-	if !ok || e.ctx.Err() != nil || !stopsignal.Ended(e.ctx, exit.ProcessState) {
+	if !ok || e.ctx.Err() != nil || !stopping.Ended(e.ctx, exit.ProcessState) {
 		return false
 	}
 	Logger(e.ctx).Info("the signal that stops the worker has also ended a subprocess, so the attempt is interrupted", "error", err)

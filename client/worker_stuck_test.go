@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
+	"github.com/carillon-scheduler/carillon/node/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -20,7 +20,7 @@ func TestZoneData(t *testing.T) {
 	fields := strings.Fields(zoneVersion)
 	version, sum := fields[0], fields[2]
 	if got := fmt.Sprintf("%x", sha256.Sum256(zoneArchive)); got != sum {
-		t.Errorf("zoneinfo.version belongs to other data: run internal/base/tzdata/gen")
+		t.Errorf("zoneinfo.version belongs to other data: run cron/tzdata/gen")
 	}
 	if ZoneVersion() != version || len(version) != 5 {
 		t.Errorf("version %q", ZoneVersion())

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// The built-in data is written by internal/base/tzdata/gen. time.LoadLocation is not used, because it prefers the machine's own
+// The built-in data is written by cron/tzdata/gen. time.LoadLocation is not used, because it prefers the machine's own
 // files, so that two nodes could disagree without knowing it.
 var (
 	// zoneArchive holds one uncompressed TZif file for each zone.

@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -32,7 +34,7 @@ func TestTheChildOfAFailedStepIsCancelledWithTheRun(t *testing.T) {
 			child := r.failWithChild(step)
 			r.expectLeases("b")
 			r.expectState(child, "waiting")
-			stop(r, RunID(step))
+			stop(r, query.RunID(step))
 			r.expectEnd(child, "cancelled", "its parent has ended")
 		})
 	}
@@ -54,7 +56,7 @@ func TestTheChildOfAFailedStepRunsOnlyWhileTheStepCanContinue(t *testing.T) {
 			r, step := startOrder(t, asOnlyStep)
 			child := r.failWithChild(step)
 			r.expectState(child, "waiting")
-			r.must(command(RunID(step)))
+			r.must(command(query.RunID(step)))
 			r.expectState(child, want)
 		}
 	}
@@ -71,14 +73,14 @@ func TestTheChildrenOfFailedItemsAreCancelledInBoundedSteps(t *testing.T) {
 	var child string
 	for leases := r.leaseAll(); len(leases) > 0; leases = r.leaseAll() {
 		for i, e := range leases {
-			if ParseStep(e.Discriminator).Item == items-1 {
+			if keys.ParseStep(e.Discriminator).Item == items-1 {
 				child, leases = r.failWithChild(e), append(leases[:i], leases[i+1:]...)
 				break
 			}
 		}
 		r.must(completeAll(leases, storagev1.Outcome_OUTCOME_SUCCEEDED))
 	}
-	r.must(requeueWith(RunID(list), &storagev1.DeadLetterOrder{RepeatSteps: []string{"list"}}))
+	r.must(requeueWith(query.RunID(list), &storagev1.DeadLetterOrder{RepeatSteps: []string{"list"}}))
 	r.expectState(child, "waiting")
 	r.expectLeases("list")
 	r.expectState(child, "cancelled")

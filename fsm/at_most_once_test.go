@@ -4,7 +4,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -14,9 +19,9 @@ func atMostOnce(c *storagev1.CreateJob) {
 	c.Template.AtMostOnce, c.Template.Retry = true, &storagev1.RetryPolicy{MaxAttempts: 10, MaxLost: 1}
 }
 
-func (r durableShard) endWith(e *storagev1.Execution, c *storagev1.Completion) Item {
+func (r durableShard) endWith(e *storagev1.Execution, c *storagev1.Completion) result.Item {
 	r.t.Helper()
-	c.ExecutionId, c.Fencing = ExecutionID(e), e.Fencing
+	c.ExecutionId, c.Fencing = keys.ExecutionID(e), e.Fencing
 	return r.must(reportCommand(c)).Items[0]
 }
 
@@ -45,17 +50,17 @@ func TestAnAtMostOnceJobThatMayHaveStartedWaitsForARequeue(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r, e := startOrder(t, atMostOnce)
 			c.end(r, e)
-			dead := r.expectState(ExecutionID(e), "dead")
-			if !strings.HasPrefix(dead.Error, c.error) || DeadReason(dead) != storagev1.DeadReason_DEAD_REASON_FAILED {
-				t.Errorf("it is a dead letter with the reason %s and the error %q, want %q", DeadReason(dead), dead.Error, c.error)
+			dead := r.expectState(keys.ExecutionID(e), "dead")
+			if !strings.HasPrefix(dead.Error, c.error) || spec.DeadReason(dead) != storagev1.DeadReason_DEAD_REASON_FAILED {
+				t.Errorf("it is a dead letter with the reason %s and the error %q, want %q", spec.DeadReason(dead), dead.Error, c.error)
 			}
 			r.now += bound.HourMS
 			r.expectLeases()
 
-			r.requeueByID(ExecutionID(e))
+			r.requeueByID(keys.ExecutionID(e))
 			again := r.leaseOnly()
 			r.endWith(again, &storagev1.Completion{Outcome: outcomes["released"]})
-			r.expectState(ExecutionID(e), "dead")
+			r.expectState(keys.ExecutionID(e), "dead")
 		})
 	}
 }
@@ -66,7 +71,7 @@ func TestAnAtMostOnceJobThatTimesOutIsNotRetried(t *testing.T) {
 		c.Template.AttemptTimeoutMs = 1000
 	})
 	r.fireAfter(bound.MinuteMS, 0)
-	if dead := r.expectState(ExecutionID(e), "dead"); dead.Error != "attempt timed out after 1s" {
+	if dead := r.expectState(keys.ExecutionID(e), "dead"); dead.Error != "attempt timed out after 1s" {
 		t.Errorf("the error is %q", dead.Error)
 	}
 }
@@ -75,7 +80,7 @@ func TestAnUnstartedAtMostOnceJobIsDeliveredAgain(t *testing.T) {
 	r, e := startOrder(t, atMostOnce)
 	r.endWith(e, &storagev1.Completion{Outcome: outcomes["released"], Unstarted: true})
 	r.endWith(r.leaseOnly(), &storagev1.Completion{Outcome: outcomes["failed"], WaitForUpgradeMs: bound.HourMS, Unstarted: true})
-	r.expectState(ExecutionID(e), "retrying")
+	r.expectState(keys.ExecutionID(e), "retrying")
 	r.now += bound.MinuteMS
 	if again := r.leaseOnly(); again.Attempt != 1 {
 		t.Errorf("the attempt is %d, want 1", again.Attempt)
@@ -88,10 +93,10 @@ func TestAnAtMostOnceJobCleansUpOnlyInItsRunningAttempt(t *testing.T) {
 		withCleanupTimeout(c)
 	})
 	r.write(e, durableRun("charge", "1"), "done")
-	r.cancelByID(ExecutionID(e))
-	r.expectState(ExecutionID(e), "leased")
+	r.cancelByID(keys.ExecutionID(e))
+	r.expectState(keys.ExecutionID(e), "leased")
 	r.endWith(e, &storagev1.Completion{Outcome: outcomes["released"]})
-	r.expectEnd(ExecutionID(e), "cancelled", unfinishedCleanup)
+	r.expectEnd(keys.ExecutionID(e), "cancelled", unfinishedCleanup)
 }
 
 func TestOneStepOfAWorkflowCanStartAtMostOnce(t *testing.T) {
@@ -113,7 +118,7 @@ func TestARestoreThatRunsTheWorkHoldsAtMostOnceJobsForReview(t *testing.T) {
 	r.createJob("ordinary", &storagev1.Schedule{DelayMs: 1000}, nil)
 	r.restore(90 * bound.MinuteMS)
 	r.release(asRun, r.now, 2)
-	r.expectState(ExecutionID(leased), "dead")
+	r.expectState(keys.ExecutionID(leased), "dead")
 	if dead := r.restoredDeadLetters(); len(dead) != 2 || r.m.Meta().Released.Occurrences != 1 {
 		t.Errorf("the release is %v, with the dead letters %v", r.m.Meta().Released, dead)
 	}
@@ -130,7 +135,7 @@ func TestARequeueThatARestoreContinuesLeavesAtMostOnceJobsAlone(t *testing.T) {
 		r.must(&storagev1.Command{StartTask: &storagev1.StartTask{Id: id, Kind: storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD}})
 	}
 	finish := func(id string) {
-		for !ReadTask(r.s, id).Finished {
+		for !rows.ReadTask(r.s, id).Finished {
 			r.must(&storagev1.Command{StepTask: &storagev1.StepTask{Id: id}})
 		}
 	}
@@ -138,7 +143,7 @@ func TestARequeueThatARestoreContinuesLeavesAtMostOnceJobsAlone(t *testing.T) {
 	r.restore(bound.MinuteMS)
 	r.release(asRun, r.now, 2)
 	finish("before")
-	r.expectState(ExecutionID(once), "dead")
+	r.expectState(keys.ExecutionID(once), "dead")
 	r.expectLeases("ordinary")
 
 	start("after")
@@ -163,9 +168,9 @@ func TestALeaseKnowsWhetherItIsTheLastChance(t *testing.T) {
 	} {
 		for _, policy := range policies {
 			r, e := startOrder(t, func(c *storagev1.CreateJob) { c.Template.Retry = policy })
-			said := IsLastChance(e)
+			said := spec.IsLastChance(e)
 			r.fireAfter(2*bound.HourMS, 0)
-			if after, _, _ := Find(r.s, ExecutionID(e)); said != want || (state(after.State) == "dead") != want {
+			if after, _, _ := query.Find(r.s, keys.ExecutionID(e)); said != want || (state(after.State) == "dead") != want {
 				t.Errorf("with {%v}, IsLastChance is %t, and the lost lease leaves it %s", policy, said, after.State)
 			}
 		}

@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -26,10 +29,10 @@ func (s *benchState) Scan(start, end []byte, fn func(key, value []byte) bool) {
 
 func (s *benchState) Set(key, value []byte) {
 	k := string(key)
-	if key[0] == KindTimer && key[9] == byte(TimerOneShot) {
+	if key[0] == keys.KindTimer && key[9] == byte(keys.TimerOneShot) {
 		s.timers = append(s.timers, k)
 	}
-	if key[0] != KindEvent && key[0] != KindEnded {
+	if key[0] != keys.KindEvent && key[0] != keys.KindEnded {
 		s.rows[k] = value
 	}
 }
@@ -51,7 +54,7 @@ func benchLife(b *testing.B, phase string) {
 	s := &benchState{rows: map[string][]byte{}}
 	m := Open(1, s)
 	now, index := int64(epochMS), uint64(0)
-	apply := func(name string, c *storagev1.Command) Result {
+	apply := func(name string, c *storagev1.Command) result.Result {
 		if name == phase || phase == "all" {
 			b.StartTimer()
 			defer b.StopTimer()
@@ -63,7 +66,7 @@ func benchLife(b *testing.B, phase string) {
 	b.ReportAllocs()
 	b.StopTimer()
 	apply("", &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1}})
-	apply("", raiseTo(MaxLevel))
+	apply("", raiseTo(bound.MaxLevel))
 	for n := 0; n < b.N; n += batch {
 		s.timers = s.timers[:0]
 		now += 10

@@ -7,11 +7,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/search"
-	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/search"
+	"github.com/carillon-scheduler/carillon/fsm/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -21,24 +23,24 @@ func leaseRow(job string, fencing uint64) (key, value []byte) {
 		Tenant: "t", JobId: job, Incarnation: 1, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMs: epochMS,
 		State: storagev1.ExecutionState_EXECUTION_STATE_LEASED, Fencing: fencing, Template: &storagev1.Template{Queue: "q"},
 	}
-	return LeasedKey(fencing), rows.MustEncode(e.MarshalVT())
+	return keys.Leased(fencing), rows.MustEncode(e.MarshalVT())
 }
 
 // TestPagesOfLargeExecutions: a page ends when it is large, and the pages add up.
 func TestPagesOfLargeExecutions(t *testing.T) {
 	s := newMemState()
-	const n = 3 * bound.MaxPageBytes / MaxResultBytes
+	const n = 3 * bound.MaxPageBytes / bound.MaxResultBytes
 	for i := range n {
 		e := &storagev1.Execution{
 			Tenant: "t", JobId: fmt.Sprintf("job-%03d", i), Incarnation: 1, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
-			State: storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED, Result: make([]byte, MaxResultBytes),
+			State: storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED, Result: make([]byte, bound.MaxResultBytes),
 		}
-		id := IdentityOf(e)
+		id := keys.IdentityOf(e)
 		s.Set(keys.Ended(1, &id, keys.CharSchedule), rows.EncodeNamed(e))
 	}
 	largest := 0
 	all := pages(t, func(c []byte) ([]*storagev1.Execution, []byte) {
-		page, next := ListExecutions(s, &storagev1.Selection{Tenant: "t"}, c, 1000, 1000)
+		page, next := query.ListExecutions(s, &storagev1.Selection{Tenant: "t"}, c, 1000, 1000)
 		size := 0
 		for _, e := range page {
 			size += len(e.Result)
@@ -46,7 +48,7 @@ func TestPagesOfLargeExecutions(t *testing.T) {
 		largest = max(largest, size)
 		return page, next
 	})
-	if len(all) != n || largest > bound.MaxPageBytes+MaxResultBytes {
+	if len(all) != n || largest > bound.MaxPageBytes+bound.MaxResultBytes {
 		t.Fatalf("%d of %d executions, %d bytes in one page", len(all), n, largest)
 	}
 }
@@ -60,10 +62,10 @@ func TestListsReadNoPayloads(t *testing.T) {
 		Template: &storagev1.Template{Queue: "q", Payload: payload},
 	}}}})
 	b.s.resetCounts()
-	if jobs, _ := ListJobs(b.s, JobQuery{Where: &storagev1.Selection{Tenant: "t", Queue: "q"}}, nil, 10, 10); len(jobs) != 1 || b.s.hits[KindBlob] != 0 {
-		t.Errorf("%d jobs, %d payloads read", len(jobs), b.s.hits[KindBlob])
+	if jobs, _ := query.ListJobs(b.s, query.JobQuery{Where: &storagev1.Selection{Tenant: "t", Queue: "q"}}, nil, 10, 10); len(jobs) != 1 || b.s.hits[keys.KindBlob] != 0 {
+		t.Errorf("%d jobs, %d payloads read", len(jobs), b.s.hits[keys.KindBlob])
 	}
-	if view, ok := GetJob(b.s, "t", "a"); !ok || !slices.Equal(view.Payload, payload) || len(view.Job.Template.Payload) != 0 {
+	if view, ok := query.GetJob(b.s, "t", "a"); !ok || !slices.Equal(view.Payload, payload) || len(view.Job.Template.Payload) != 0 {
 		t.Errorf("found %v with %d bytes of payload", ok, len(view.Payload))
 	}
 }
@@ -75,11 +77,11 @@ func TestSearchFindsWhatRunsFirst(t *testing.T) {
 		e := &storagev1.Execution{
 			Tenant: "t", JobId: "other", Incarnation: 1, NominalMs: int64(i), Template: &storagev1.Template{Queue: "q"},
 		}
-		s.Set(ReadyKey(e), rows.MustEncode(e.MarshalVT()))
+		s.Set(keys.Ready(e), rows.MustEncode(e.MarshalVT()))
 	}
 	s.Set(leaseRow("a", 7))
 	rowKeys, complete := search.NewFinder(s, 10).Live("t", "a", 100)
-	if len(rowKeys) != 1 || string(rowKeys[0]) != string(LeasedKey(7)) || complete {
+	if len(rowKeys) != 1 || string(rowKeys[0]) != string(keys.Leased(7)) || complete {
 		t.Fatalf("found %q, complete %v", rowKeys, complete)
 	}
 }
@@ -102,7 +104,7 @@ func TestSweepsAreBounded(t *testing.T) {
 	if res := b.apply(housekeep); !res.More || len(markers(b.s)) != 1 {
 		t.Fatalf("after one entry: more %v, %d markers", res.More, len(markers(b.s)))
 	}
-	if res := b.apply(housekeep); res.More || len(markers(b.s)) != 0 || ReadMeta(b.s).Jobs != 0 {
+	if res := b.apply(housekeep); res.More || len(markers(b.s)) != 0 || rows.ReadMeta(b.s).Jobs != 0 {
 		t.Fatalf("after two entries: more %v, %d markers", res.More, len(markers(b.s)))
 	}
 }
@@ -112,7 +114,7 @@ func TestDeleteCancelsAllThatIsHeld(t *testing.T) {
 	sc := newScript(t)
 	var out strings.Builder
 	sc.line(&out, "create id=a every=1h paused now=1s")
-	triggers := make([]*storagev1.Command, MaxBatch+50)
+	triggers := make([]*storagev1.Command, bound.MaxBatch+50)
 	for i := range triggers {
 		triggers[i] = &storagev1.Command{TriggerJob: &storagev1.TriggerJob{
 			Tenant: "t", JobId: "a", Discriminator: fmt.Sprint(i), Hash: []byte{1},
@@ -136,7 +138,7 @@ func streamsOf(s *memState, n int) {
 			Tenant: "t", JobId: "other", Incarnation: 1, NominalMs: 1,
 			Template: &storagev1.Template{Queue: "a", FairnessKey: fmt.Sprintf("f%05d", i)},
 		}
-		s.Set(ReadyKey(e), rows.MustEncode(e.MarshalVT()))
+		s.Set(keys.Ready(e), rows.MustEncode(e.MarshalVT()))
 	}
 }
 
@@ -165,7 +167,7 @@ func TestReadyIsFoundInItsJobsStream(t *testing.T) {
 	b.apply(&storagev1.Command{Advance: &storagev1.Advance{}})
 	look := func(job string, incarnation uint64) (found bool, spent int) {
 		f := search.NewFinder(b.s, 0)
-		e, _ := f.Find(&Identity{Tenant: "t", JobID: job, Incarnation: incarnation, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMS: epochMS + 1000, Discriminator: ""})
+		e, _ := f.Find(&keys.Identity{Tenant: "t", JobID: job, Incarnation: incarnation, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMS: epochMS + 1000, Discriminator: ""})
 		return e != nil, f.Spent
 	}
 	streamsOf(b.s, streams)
@@ -174,15 +176,15 @@ func TestReadyIsFoundInItsJobsStream(t *testing.T) {
 			t.Errorf("%s: found %v by %d reads", job, found, spent)
 		}
 	}
-	if jobs, _ := ListJobs(b.s, JobQuery{Where: &storagev1.Selection{Tenant: "t", Queue: "r"}}, nil, 10, 100); len(jobs) != 1 || jobs[0].JobID != "moved" {
+	if jobs, _ := query.ListJobs(b.s, query.JobQuery{Where: &storagev1.Selection{Tenant: "t", Queue: "r"}}, nil, 10, 100); len(jobs) != 1 || jobs[0].JobID != "moved" {
 		t.Errorf("listed %v", jobIDs(jobs))
 	}
 	move("every")
 	if found, spent := look("every", 3); found || spent > bound.MaxStreamReads+10 {
 		t.Errorf("behind %d streams: found %v by %d reads", streams, found, spent)
 	}
-	prefix := ReadyQueuePrefix("a")
-	b.s.DeleteRange(prefix, PrefixEnd(prefix))
+	prefix := keys.ReadyQueuePrefix("a")
+	b.s.DeleteRange(prefix, keys.PrefixEnd(prefix))
 	streamsOf(b.s, 100)
 	if found, spent := look("every", 3); !found || spent > 300 {
 		t.Errorf("behind 100 streams: found %v by %d reads", found, spent)
@@ -195,12 +197,12 @@ func TestPagesOfManyStreams(t *testing.T) {
 	const n = bound.MaxListSeeks + 100
 	streamsOf(s, n)
 	other := &storagev1.Execution{Tenant: "s", JobId: "other", Incarnation: 1, Template: &storagev1.Template{Queue: "a"}}
-	s.Set(ReadyKey(other), rows.MustEncode(other.MarshalVT()))
+	s.Set(keys.Ready(other), rows.MustEncode(other.MarshalVT()))
 	if spans := search.ReadySpans(s, "t", ""); len(spans) != 1 {
 		t.Errorf("%d spans", len(spans))
 	}
 	all := pages(t, func(c []byte) ([]*storagev1.Execution, []byte) {
-		return ListExecutions(s, &storagev1.Selection{Tenant: "t", JobId: "other"}, c, 100, 90)
+		return query.ListExecutions(s, &storagev1.Selection{Tenant: "t", JobId: "other"}, c, 100, 90)
 	})
 	if len(all) != n {
 		t.Errorf("%d of %d executions", len(all), n)
@@ -217,9 +219,9 @@ func TestFindAllFindsWhatFindFinds(t *testing.T) {
 	}
 	ids := append(r.matching(&storagev1.Selection{}), "malformed", "t~gone~1~s~1")
 	found := 0
-	FindAll(r.s, ids, func(i int, e *storagev1.Execution, key []byte) {
-		want, wantKey, _ := Find(r.s, ids[i])
-		if (e == nil) != (want == nil) || string(key) != string(wantKey) || e != nil && ExecutionID(e) != ids[i] {
+	query.FindAll(r.s, ids, func(i int, e *storagev1.Execution, key []byte) {
+		want, wantKey, _ := query.Find(r.s, ids[i])
+		if (e == nil) != (want == nil) || string(key) != string(wantKey) || e != nil && keys.ExecutionID(e) != ids[i] {
 			t.Errorf("%s: found at %q, want %q", ids[i], key, wantKey)
 		}
 		if e != nil {
@@ -242,7 +244,7 @@ func TestOverlapsAreOneRow(t *testing.T) {
 	sc.now = epochMS + 56_000
 	r := sc.apply(&storagev1.Command{Advance: &storagev1.Advance{}})
 	// One more is the record of the entry's events.
-	if skipped := ReadMeta(sc.s).SkippedTotal; r[0].MoreDue || skipped != 55*n || len(sc.s.keys)-page != n+1 {
+	if skipped := rows.ReadMeta(sc.s).SkippedTotal; r[0].MoreDue || skipped != 55*n || len(sc.s.keys)-page != n+1 {
 		t.Fatalf("more due %v, %d instants skipped, %d rows more", r[0].MoreDue, skipped, len(sc.s.keys)-page)
 	}
 }
@@ -263,18 +265,18 @@ func TestPassedRangesAreWork(t *testing.T) {
 		}
 		rows := len(sc.s.keys)
 		r := sc.apply(&storagev1.Command{Expand: &storagev1.Expand{Items: items}})
-		if more := len(sc.s.keys) - rows; more > MaxBatch+series.MaxHorizon {
+		if more := len(sc.s.keys) - rows; more > bound.MaxBatch+series.MaxHorizon {
 			t.Fatalf("%d rows more in one entry", more)
 		}
 		for _, item := range r[0].Items {
 			if item.Refusal == nil {
 				first++
-			} else if item.Refusal.Code != Aborted {
+			} else if item.Refusal.Code != result.Aborted {
 				t.Fatalf("%+v", item.Refusal)
 			}
 		}
 	}
-	if skipped := ReadMeta(sc.s).SkippedTotal; entries < 3 || skipped < 30*n {
+	if skipped := rows.ReadMeta(sc.s).SkippedTotal; entries < 3 || skipped < 30*n {
 		t.Fatalf("%d entries, %d instants skipped", entries, skipped)
 	}
 }
@@ -289,7 +291,7 @@ func createScripted(sc *script, n int, words string) {
 }
 
 // markers returns the stop marker rows of a shard.
-func markers(r Reader) []rows.Row {
-	all, _ := rows.Page(r, []byte{KindStop}, []byte{KindStop + 1}, math.MaxInt)
+func markers(r rows.Reader) []rows.Row {
+	all, _ := rows.Page(r, []byte{keys.KindStop}, []byte{keys.KindStop + 1}, math.MaxInt)
 	return all
 }

@@ -5,6 +5,11 @@ import (
 	"maps"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -49,12 +54,12 @@ func newBudget(t testing.TB) *budget {
 	s := newMemState()
 	b := &budget{t: t, s: s, m: Open(1, s), now: epochMS}
 	b.apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1}})
-	b.apply(raiseTo(MaxLevel))
+	b.apply(raiseTo(bound.MaxLevel))
 	s.resetCounts()
 	return b
 }
 
-func (b *budget) apply(c *storagev1.Command) Result {
+func (b *budget) apply(c *storagev1.Command) result.Result {
 	b.t.Helper()
 	b.index++
 	results, _ := b.m.Apply(b.s, b.index, &storagev1.Entry{Term: 1, StampMs: b.now, Commands: []*storagev1.Command{c}})
@@ -83,7 +88,7 @@ func createMany(from, n int, at int64) *storagev1.Command {
 func completeAll(leases []*storagev1.Execution, outcome storagev1.Outcome) *storagev1.Command {
 	c := &storagev1.Completions{}
 	for _, e := range leases {
-		c.Items = append(c.Items, &storagev1.Completion{ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: outcome, Worker: "w"})
+		c.Items = append(c.Items, &storagev1.Completion{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: outcome, Worker: "w"})
 	}
 	return &storagev1.Command{Completions: c}
 }
@@ -114,13 +119,13 @@ func TestKeyBudget(t *testing.T) {
 	b.spends("fire with nobody waiting: 2", map[string]int{"-t": n, "+r": n, "+m": 1, "+e": 1})
 
 	c := &storagev1.Claim{ClaimId: "c", Worker: "w"}
-	ScanReady(b.s, nil, nil, func(r ReadyRef) bool { c.Picks = append(c.Picks, r.Key); return true })
+	query.ScanReady(b.s, nil, nil, func(r result.ReadyRef) bool { c.Picks = append(c.Picks, r.Key); return true })
 	leases = b.apply(&storagev1.Command{Claim: c}).Leases
 	b.spends("claim: 2, reading the ready row", map[string]int{"get r": n, "-r": n, "+l": n, "+t": 1, "+m": 1, "+e": 1})
 
 	h := &storagev1.Heartbeats{}
 	for _, e := range leases {
-		h.Items = append(h.Items, &storagev1.Heartbeat{ExecutionId: ExecutionID(e), Fencing: e.Fencing})
+		h.Items = append(h.Items, &storagev1.Heartbeat{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing})
 	}
 	b.apply(&storagev1.Command{Heartbeats: h})
 	b.spends("heartbeat: 1", map[string]int{"get l": n, "+l": n, "+m": 1})
@@ -166,19 +171,19 @@ func TestKeyBudgetOfAMeteredTenant(t *testing.T) {
 func TestEntriesAreBounded(t *testing.T) {
 	b := newBudget(t)
 	for i := range 3 {
-		b.apply(createMany(i*MaxBatch, MaxBatch, epochMS+1000))
+		b.apply(createMany(i*bound.MaxBatch, bound.MaxBatch, epochMS+1000))
 	}
 	b.now += 1000
 	total := 0
 	var all []*storagev1.Execution
 	for more := true; more; {
-		r := b.apply(demandFor(MaxBatch))
-		if r.Fired > MaxBatch {
+		r := b.apply(demandFor(bound.MaxBatch))
+		if r.Fired > bound.MaxBatch {
 			t.Fatalf("%d timers in one entry", r.Fired)
 		}
 		total, more, all = total+r.Fired, r.MoreDue, append(all, r.Leases...)
 	}
-	if total != 3*MaxBatch || len(all) != total {
+	if total != 3*bound.MaxBatch || len(all) != total {
 		t.Fatalf("fired %d, leased %d", total, len(all))
 	}
 	b.now += 30_000
@@ -187,7 +192,7 @@ func TestEntriesAreBounded(t *testing.T) {
 		before := b.m.Meta().LostTotal
 		more = b.apply(&storagev1.Command{Advance: &storagev1.Advance{}}).MoreDue
 		step := b.m.Meta().LostTotal - before
-		if step > MaxBatch {
+		if step > bound.MaxBatch {
 			t.Fatalf("%d leases lost in one entry", step)
 		}
 		lost += step
@@ -202,19 +207,19 @@ func TestEntriesAreBounded(t *testing.T) {
 func TestLeasesOfOneEntryAreCut(t *testing.T) {
 	b := newBudget(t)
 	for i := range 3 {
-		b.apply(createMany(i*MaxBatch, MaxBatch, epochMS+1000))
+		b.apply(createMany(i*bound.MaxBatch, bound.MaxBatch, epochMS+1000))
 	}
 	b.now += 1000
-	e := &storagev1.Entry{Term: 1, StampMs: b.now, Commands: []*storagev1.Command{demandFor(MaxBatch), demandFor(MaxBatch), demandFor(MaxBatch)}}
+	e := &storagev1.Entry{Term: 1, StampMs: b.now, Commands: []*storagev1.Command{demandFor(bound.MaxBatch), demandFor(bound.MaxBatch), demandFor(bound.MaxBatch)}}
 	b.index++
 	b.m.Apply(b.s, b.index, e)
-	if b.m.Meta().Leased != 3*MaxBatch {
+	if b.m.Meta().Leased != 3*bound.MaxBatch {
 		t.Fatalf("%d leases", b.m.Meta().Leased)
 	}
 	b.now += 30_000
 	for i := range 3 {
 		r := b.apply(&storagev1.Command{Advance: &storagev1.Advance{}})
-		if want := uint64((i + 1) * MaxBatch); b.m.Meta().LostTotal != want || r.MoreDue != (i < 2) {
+		if want := uint64((i + 1) * bound.MaxBatch); b.m.Meta().LostTotal != want || r.MoreDue != (i < 2) {
 			t.Fatalf("lost %d, want %d; more due %v", b.m.Meta().LostTotal, want, r.MoreDue)
 		}
 	}
@@ -230,7 +235,7 @@ func TestAttemptsKept(t *testing.T) {
 	leases := b.apply(demandFor(1)).Leases
 	for range 100 {
 		b.apply(completeAll(leases, storagev1.Outcome_OUTCOME_FAILED))
-		claim := &storagev1.Claim{ClaimId: "c", Worker: "w", Picks: [][]byte{ReadyKey(leases[0])}}
+		claim := &storagev1.Claim{ClaimId: "c", Worker: "w", Picks: [][]byte{keys.Ready(leases[0])}}
 		leases = b.apply(&storagev1.Command{Claim: claim}).Leases
 	}
 	e := leases[0]
@@ -250,17 +255,17 @@ func TestResumeIsBounded(t *testing.T) {
 	b.now += 250_000
 	for b.apply(&storagev1.Command{Advance: &storagev1.Advance{}}).MoreDue {
 	}
-	set := func(s storagev1.JobState) Result {
+	set := func(s storagev1.JobState) result.Result {
 		return b.apply(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{Tenant: "t", JobId: "j", Fields: []string{"state"}, State: s}})
 	}
 	set(storagev1.JobState_JOB_STATE_PAUSED)
 	claim := &storagev1.Claim{ClaimId: "c"}
-	ScanReady(b.s, nil, nil, func(r ReadyRef) bool { claim.Picks = append(claim.Picks, r.Key); return true })
+	query.ScanReady(b.s, nil, nil, func(r result.ReadyRef) bool { claim.Picks = append(claim.Picks, r.Key); return true })
 	if r := b.apply(&storagev1.Command{Claim: claim}); len(r.Leases) != 0 || b.m.Meta().Held != 250 {
 		t.Fatalf("%d leases, %d held", len(r.Leases), b.m.Meta().Held)
 	}
 	task := set(storagev1.JobState_JOB_STATE_ACTIVE).Task
-	if task == nil || task.Finished || b.m.Meta().Held != 150 || len(Tasks(b.s)) != 1 {
+	if task == nil || task.Finished || b.m.Meta().Held != 150 || len(rows.Tasks(b.s)) != 1 {
 		t.Fatalf("task %v, %d held", task, b.m.Meta().Held)
 	}
 	step := &storagev1.Command{StepTask: &storagev1.StepTask{Id: task.Id, Limit: 100}}
@@ -283,13 +288,13 @@ func TestRecordedErrors(t *testing.T) {
 	b.apply(c)
 	leases := b.apply(demandFor(2)).Leases
 	large := completeAll(leases[:1], storagev1.Outcome_OUTCOME_SUCCEEDED)
-	large.Completions.Items[0].Result = make([]byte, MaxResultBytes+1)
+	large.Completions.Items[0].Result = make([]byte, bound.MaxResultBytes+1)
 	b.index++
 	b.m.Apply(b.s, b.index, &storagev1.Entry{Term: 1, StampMs: b.now, Commands: []*storagev1.Command{large}})
 	b.now += 30_000
 	b.apply(&storagev1.Command{Advance: &storagev1.Advance{}})
 	for i, want := range []string{"result is more than 262144 bytes: the attempt has failed", "lease lost"} {
-		e, _, ok := Find(b.s, ExecutionID(leases[i]))
+		e, _, ok := query.Find(b.s, keys.ExecutionID(leases[i]))
 		if !ok || e.State != storagev1.ExecutionState_EXECUTION_STATE_DEAD || e.Error != want {
 			t.Errorf("found %v: %v, error %q, want %q", ok, e.GetState(), e.GetError(), want)
 		}
@@ -308,16 +313,16 @@ func TestStaleHeartbeats(t *testing.T) {
 		t.Helper()
 		b.index++
 		results, _ := b.m.Apply(b.s, b.index, &storagev1.Entry{Term: 1, StampMs: b.now, Commands: []*storagev1.Command{{
-			Heartbeats: &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{ExecutionId: ExecutionID(e), Fencing: fencing}}},
+			Heartbeats: &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{ExecutionId: keys.ExecutionID(e), Fencing: fencing}}},
 		}}})
-		if r := results[0].Items[0].Refusal; r == nil || r.Code != FailedPrecondition {
+		if r := results[0].Items[0].Refusal; r == nil || r.Code != result.FailedPrecondition {
 			t.Fatalf("refusal %+v", r)
 		}
 	}
 	beat(e.Fencing)
 	b.spends("a stale heartbeat", map[string]int{"miss l": 1, "+m": 1, "+e": 1})
 	var last *storagev1.Event
-	Events(b.s, b.m.Meta().EventOffset-1, func(_ uint64, r *storagev1.EventRecord) bool { last = r.Events[0]; return true })
+	query.Events(b.s, b.m.Meta().EventOffset-1, func(_ uint64, r *storagev1.EventRecord) bool { last = r.Events[0]; return true })
 	if last.Type != storagev1.EventType_EVENT_TYPE_LATE_ATTEMPT || last.JobId != e.JobId || last.NominalMs != e.NominalMs || last.Fencing != e.Fencing {
 		t.Errorf("event %v", last)
 	}

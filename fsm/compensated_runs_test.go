@@ -3,6 +3,8 @@ package fsm
 import (
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -24,7 +26,7 @@ func refundOrder(t *testing.T, when storagev1.StepCondition, refundOutcome strin
 	ship := r.expectLeases("ship")[0]
 	r.report(ship, "final", 0)
 	r.report(r.expectLeases("refund")[0], refundOutcome, 0)
-	return r, RunID(ship)
+	return r, query.RunID(ship)
 }
 
 const whenFailed = storagev1.StepCondition_STEP_CONDITION_FAILED
@@ -60,10 +62,10 @@ func TestACompensationCountsEvenIfNoStepHadSucceeded(t *testing.T) {
 	list := r.expectLeases("list")[0]
 	r.report(list, "final", 0)
 	r.runInOrder("alert")
-	r.expectRefusal(requeueWith(RunID(list), nil), "say what becomes of list:")
-	r.resumeKeeping(RunID(list), "list")
-	if again := r.expectLeases("list")[0]; IdentityOf(again) != IdentityOf(list) {
-		t.Errorf("the step ran again as %s", ExecutionID(again))
+	r.expectRefusal(requeueWith(query.RunID(list), nil), "say what becomes of list:")
+	r.resumeKeeping(query.RunID(list), "list")
+	if again := r.expectLeases("list")[0]; keys.IdentityOf(again) != keys.IdentityOf(list) {
+		t.Errorf("the step ran again as %s", keys.ExecutionID(again))
 	}
 }
 

@@ -8,8 +8,10 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -18,8 +20,8 @@ import (
 type coverage map[protoreflect.Name]bool
 
 // add notes a command, unless it was refused or all its items were refused or duplicates.
-func (c coverage) add(cmd *storagev1.Command, r *Result) {
-	tookEffect := func(item Item) bool { return item.Refusal == nil && !item.Duplicate }
+func (c coverage) add(cmd *storagev1.Command, r *result.Result) {
+	tookEffect := func(item result.Item) bool { return item.Refusal == nil && !item.Duplicate }
 	if r.Refusal != nil || r.Items != nil && !slices.ContainsFunc(r.Items, tookEffect) || cmd.Claim != nil && len(r.Leases) == 0 {
 		return
 	}
@@ -46,7 +48,7 @@ func (c coverage) requireCommands(t *testing.T, level uint32) {
 	t.Helper()
 	fields := (&storagev1.Command{}).ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
-		if f := fields.Get(i); f.Message() != nil && !c[f.Name()] && (level == MaxLevel || knowsCommand(level, f)) {
+		if f := fields.Get(i); f.Message() != nil && !c[f.Name()] && (level == bound.MaxLevel || knowsCommand(level, f)) {
 			t.Errorf("the command %s was never issued and accepted at level %d", f.Name(), level)
 		}
 	}
@@ -79,14 +81,14 @@ func (c coverage) requireValues(t *testing.T, enums ...protoreflect.Enum) {
 // addWorkflows notes the situations that the sequences and runs of a shard are in, and those that they are not in.
 func (c coverage) addWorkflows(s *memState) {
 	note := func(name protoreflect.Name, isSeen bool) { c[name] = c[name] || isSeen }
-	note("a stalled sequence", ReadMeta(s).StalledSequences > 0)
-	rows.ScanKind(s, KindSequence, func(key, _ []byte) bool {
+	note("a stalled sequence", rows.ReadMeta(s).StalledSequences > 0)
+	rows.ScanKind(s, keys.KindSequence, func(key, _ []byte) bool {
 		m := rows.Get[storagev1.SequenceMember](s, key)
 		note("a deferred wake of a sequence", m.WakeMs != 0)
 		note("a job that rejoined its sequence", m.Position != m.Incarnation)
 		return true
 	})
-	rows.ScanKind(s, KindRun, func(key, _ []byte) bool {
+	rows.ScanKind(s, keys.KindRun, func(key, _ []byte) bool {
 		run := rows.Get[storagev1.Run](s, key)
 		note("a deferred wake of a run", run.WakeMs != 0)
 		note("a stopped run with live items", run.Stopped && rows.HasLiveItems(run))

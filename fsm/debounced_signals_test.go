@@ -6,7 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -26,9 +27,9 @@ func (r durableShard) debounce(delayMS int64, changes ...func(*storagev1.CreateJ
 // expectSignals compares the signals of an execution, each as name=payload.
 func (r durableShard) expectSignals(executionID string, want ...string) {
 	r.t.Helper()
-	e, _, _ := Find(r.s, executionID)
+	e, _, _ := query.Find(r.s, executionID)
 	var got []string
-	for _, entry := range ReadJournal(r.s, e) {
+	for _, entry := range query.ReadJournal(r.s, e) {
 		if entry.Kind == entrySignal {
 			got = append(got, entry.Name+"="+string(entry.Value))
 		}
@@ -106,8 +107,8 @@ func TestManySignalsArePassedOnInBoundedSteps(t *testing.T) {
 	}
 	r.entry(signals...)
 	next := r.debounce(bound.DayMS)
-	if e, _, _ := Find(r.s, next); JournalLength(r.s, e) > bound.MaxBatch {
-		t.Errorf("one log entry has copied %d signals", JournalLength(r.s, e))
+	if e, _, _ := query.Find(r.s, next); query.JournalLength(r.s, e) > bound.MaxBatch {
+		t.Errorf("one log entry has copied %d signals", query.JournalLength(r.s, e))
 	}
 	for range 3 {
 		r.housekeepAfter(1)

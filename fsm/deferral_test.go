@@ -3,7 +3,7 @@ package fsm
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -19,7 +19,7 @@ func (s *auditShard) deferFor(minutes int) {
 	c := &storagev1.Command{Advance: &storagev1.Advance{Defers: true}}
 	s.do(c)
 	for range minutes {
-		s.nowMS += MissedAfterMS
+		s.nowMS += bound.MissedAfterMS
 		s.do(c)
 	}
 }
@@ -40,12 +40,12 @@ func TestDeferredJobsAreNotMissed(t *testing.T) {
 		outageMS       int64
 		ready, skipped uint64
 	}{
-		"deferred":        {MissedAfterMS, 7, 1},
-		"after an outage": {MissedAfterMS + 1, 1, 7},
+		"deferred":        {bound.MissedAfterMS, 7, 1},
+		"after an outage": {bound.MissedAfterMS + 1, 1, 7},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newAuditShard(t, bound.FireAheadLevel)
-			s.schedule("earlier", &storagev1.Schedule{AtMs: s.nowMS - MissedAfterMS - 1})
+			s.schedule("earlier", &storagev1.Schedule{AtMs: s.nowMS - bound.MissedAfterMS - 1})
 			s.schedule("once", &storagev1.Schedule{DelayMs: 1000})
 			s.schedule("minutely", &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: 60_000, AnchorMs: s.nowMS + 2000}})
 			s.deferFor(5)
@@ -70,7 +70,7 @@ func TestAJobThatIsScheduledInThePastIsMissedDuringADeferral(t *testing.T) {
 	}
 	update("resumed", "state", &storagev1.UpdateJob{State: storagev1.JobState_JOB_STATE_PAUSED})
 	s.deferFor(5)
-	missed, recent := &storagev1.Schedule{AtMs: s.nowMS - MissedAfterMS - 1}, &storagev1.Schedule{AtMs: s.nowMS - MissedAfterMS}
+	missed, recent := &storagev1.Schedule{AtMs: s.nowMS - bound.MissedAfterMS - 1}, &storagev1.Schedule{AtMs: s.nowMS - bound.MissedAfterMS}
 	s.schedule("created", missed)
 	update("resumed", "state", &storagev1.UpdateJob{State: storagev1.JobState_JOB_STATE_ACTIVE})
 	update("moved", "schedule", &storagev1.UpdateJob{Schedule: missed})

@@ -3,8 +3,9 @@ package fsm
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -19,7 +20,7 @@ func withLargePayload(c *storagev1.CreateJob) {
 
 func (r restoredShard) expectRows(kind byte, want int) {
 	r.t.Helper()
-	if rows, _ := rows.Page(r.s, []byte{kind}, []byte{kind + 1}, MaxBatch); len(rows) != want {
+	if rows, _ := rows.Page(r.s, []byte{kind}, []byte{kind + 1}, bound.MaxBatch); len(rows) != want {
 		r.t.Errorf("there are %d rows of kind %c, want %d", len(rows), kind, want)
 	}
 }
@@ -32,7 +33,7 @@ func TestHeartbeatStopsALeaseThatADeleteMissed(t *testing.T) {
 		r.createJob("a", everyMinute(), nil)
 		e := r.fireAfter(bound.MinuteMS, 1)[0]
 		r.must(remove)
-		beat := &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{ExecutionId: ExecutionID(e), Fencing: e.Fencing}}}
+		beat := &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing}}}
 		if !r.must(&storagev1.Command{Heartbeats: beat}).Items[0].CancelRequested {
 			t.Errorf("the worker of a deleted %s was not told to stop", name)
 		}
@@ -48,8 +49,8 @@ func TestLeaseThatADeleteMissedLeavesNoDeadLetter(t *testing.T) {
 	r.must(deleteWithoutHints("lost"))
 	r.report(leases[0], "final", 0)
 	r.fireAfter(bound.HourMS, 0)
-	r.expectRows(KindLeased, 0)
-	r.expectRows(KindDead, 0)
+	r.expectRows(keys.KindLeased, 0)
+	r.expectRows(keys.KindDead, 0)
 }
 
 func TestDeleteRemovesPayloadsAtOnce(t *testing.T) {
@@ -61,7 +62,7 @@ func TestDeleteRemovesPayloadsAtOnce(t *testing.T) {
 		r.createJob("waiting", &storagev1.Schedule{DelayMs: bound.HourMS}, withLargePayload)
 		r.createJob("recurring", everyMinute(), withLargePayload)
 		r.fireAfter(bound.MinuteMS, 0)
-		r.expectRows(KindBlob, 4)
+		r.expectRows(keys.KindBlob, 4)
 		if byFilter {
 			r.runTask(deleteKind, &storagev1.Filter{Tenant: "t"})
 		} else {
@@ -69,7 +70,7 @@ func TestDeleteRemovesPayloadsAtOnce(t *testing.T) {
 				r.must(deleteWithoutHints(id))
 			}
 		}
-		r.expectRows(KindBlob, 0)
+		r.expectRows(keys.KindBlob, 0)
 	}
 }
 
@@ -79,13 +80,13 @@ func TestPayloadOfADeletedJobGoesWithItsLastDeadLetter(t *testing.T) {
 	var ids []string
 	for range 3 {
 		e := r.fireAfter(bound.MinuteMS, 1)[0]
-		ids = append(ids, ExecutionID(e))
+		ids = append(ids, keys.ExecutionID(e))
 		r.report(e, "final", 0)
 	}
 	r.must(deleteWithoutHints("a"))
 	for _, i := range []int{2, 0, 1} {
-		r.expectRows(KindBlob, 1)
+		r.expectRows(keys.KindBlob, 1)
 		r.must(&storagev1.Command{PurgeDead: &storagev1.PurgeDead{ExecutionIds: ids[i : i+1]}})
 	}
-	r.expectRows(KindBlob, 0)
+	r.expectRows(keys.KindBlob, 0)
 }

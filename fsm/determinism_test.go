@@ -3,7 +3,8 @@ package fsm
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -15,7 +16,7 @@ func TestStaleTerm(t *testing.T) {
 		e := &storagev1.Entry{Term: term, StampMs: r.now + bound.DayMS, Commands: []*storagev1.Command{r.command(), r.command()}}
 		results, effects := r.m.Apply(r.s, 1000, e)
 		for _, res := range results {
-			if res.Refusal == nil || res.Refusal.Code != StaleTerm {
+			if res.Refusal == nil || res.Refusal.Code != result.StaleTerm {
 				t.Fatalf("term %d: %+v", term, res.Refusal)
 			}
 		}
@@ -25,7 +26,7 @@ func TestStaleTerm(t *testing.T) {
 	}
 	for _, start := range []*storagev1.LeaderStart{{Term: r.term}, {Term: r.term - 1}, {Term: r.term + 2}} {
 		e := &storagev1.Entry{Term: r.term + 1, StampMs: r.now, Commands: []*storagev1.Command{{LeaderStart: start}}}
-		if res, _ := r.m.Apply(r.s, 1001, e); res[0].Refusal == nil || res[0].Refusal.Code != StaleTerm {
+		if res, _ := r.m.Apply(r.s, 1001, e); res[0].Refusal == nil || res[0].Refusal.Code != result.StaleTerm {
 			t.Fatalf("start %v: %+v", start, res[0].Refusal)
 		}
 	}

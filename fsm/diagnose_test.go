@@ -8,9 +8,11 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/check"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -20,7 +22,7 @@ func TestAHealthyShardHasAnEmptyDiagnosis(t *testing.T) {
 		sh := newRepairShard(seed+200, 0)
 		for range 30 {
 			sh.traffic(10)
-			if d := Diagnose(sh.s); !proto.Equal(d, &storagev1.Diagnosis{Level: MaxLevel}) {
+			if d := check.Diagnose(sh.s); !proto.Equal(d, &storagev1.Diagnosis{Level: bound.MaxLevel}) {
 				t.Fatalf("seed %d, entry %d: %v", seed+200, len(sh.log), d)
 			}
 		}
@@ -30,7 +32,7 @@ func TestAHealthyShardHasAnEmptyDiagnosis(t *testing.T) {
 func TestLostDataIsReportedJobByJobAndLeftUnchanged(t *testing.T) {
 	sh := recurringShard(5)
 	for _, id := range []string{"once-00001", "once-00003"} {
-		sh.s.Delete(keys.JobTimer(sh.now+bound.HourMS, TimerOneShot, "t", id))
+		sh.s.Delete(keys.JobTimer(sh.now+bound.HourMS, keys.TimerOneShot, "t", id))
 	}
 	before := sh.s.hash()
 	d, commands := sh.repair(t)
@@ -51,7 +53,7 @@ func TestLostDataIsReportedJobByJobAndLeftUnchanged(t *testing.T) {
 
 func TestTheTimerOfALostJobIsSuspendedAndStillNamesTheJob(t *testing.T) {
 	sh := recurringShard(3)
-	sh.s.Delete(JobKey("t", "every-00001"))
+	sh.s.Delete(keys.Job("t", "every-00001"))
 	sh.repair(t)
 	sh.now += 2 * bound.HourMS
 	sh.do(&storagev1.Command{Advance: &storagev1.Advance{}}) // would panic at the timer of the lost job
@@ -63,9 +65,9 @@ func TestTheTimerOfALostJobIsSuspendedAndStillNamesTheJob(t *testing.T) {
 
 func TestADamagedPhaseRowIsDiscardedBeforeItsHead(t *testing.T) {
 	sh := damagedShards(t, 1, func(s *memState) bool {
-		return firstRow(s, KindPhase, func(key, _ []byte) bool { return added(key, []byte{0xFF})(s) })
+		return firstRow(s, keys.KindPhase, func(key, _ []byte) bool { return added(key, []byte{0xFF})(s) })
 	})[0]
-	for _, kind := range []byte{KindPhase, KindJob} {
+	for _, kind := range []byte{keys.KindPhase, keys.KindJob} {
 		d, _ := sh.repair(t)
 		if len(d.Losses) != 1 || d.Losses[0].Row.Key[0] != kind {
 			t.Fatalf("want only the advice to discard a row of kind %c: %v", kind, d.Losses)
@@ -82,7 +84,7 @@ func (sh repairShard) followAdvice(loss *storagev1.Loss) bool {
 	}
 	switch loss.Remedy {
 	case storagev1.Remedy_REMEDY_DELETE_JOB:
-		hints, _ := LiveExecutionKeys(sh.s, loss.Tenant, loss.JobId, 100)
+		hints, _ := query.LiveExecutionKeys(sh.s, loss.Tenant, loss.JobId, 100)
 		sh.do(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: loss.Tenant, JobId: loss.JobId, Hints: hints}})
 	case storagev1.Remedy_REMEDY_CREATE_JOB:
 		sh.do(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{
@@ -93,7 +95,7 @@ func (sh repairShard) followAdvice(loss *storagev1.Loss) bool {
 		setState(storagev1.JobState_JOB_STATE_PAUSED)
 		setState(storagev1.JobState_JOB_STATE_ACTIVE)
 	case storagev1.Remedy_REMEDY_CANCEL_EXECUTION:
-		_, hint, _ := Find(sh.s, loss.ExecutionId)
+		_, hint, _ := query.Find(sh.s, loss.ExecutionId)
 		sh.do(&storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: loss.ExecutionId, Hint: hint}})
 	case storagev1.Remedy_REMEDY_PURGE_DEAD_LETTER:
 		sh.do(&storagev1.Command{PurgeDead: &storagev1.PurgeDead{ExecutionIds: []string{loss.ExecutionId}}})
@@ -128,7 +130,7 @@ func (sh repairShard) resolve(t *testing.T) {
 func TestEveryViolationIsRepairedOrComesWithAdviceThatResolvesIt(t *testing.T) {
 	testtier.Slow(t)
 	damages := slices.Clone(plantings)
-	for _, kind := range []byte{KindJob, KindBlob, KindReady, KindLeased, KindHeld, KindDead, KindStop, KindRun, KindStep} {
+	for _, kind := range []byte{keys.KindJob, keys.KindBlob, keys.KindReady, keys.KindLeased, keys.KindHeld, keys.KindDead, keys.KindStop, keys.KindRun, keys.KindStep} {
 		damages = append(damages, planting{name: fmt.Sprintf("row of kind %c lost", kind), plant: without(kind, anyRow)})
 	}
 	for _, p := range damages {
@@ -142,7 +144,7 @@ func TestEveryViolationIsRepairedOrComesWithAdviceThatResolvesIt(t *testing.T) {
 				after := rowsWhere(sh.s, isAuthoritative)
 				for key, was := range before {
 					// A recurring job's row also holds the time of its timer, which is derived.
-					if is, ok := after[key]; is != was && !(ok && (key[0] == KindJob || key[0] == KindPhase)) && !(removesDuplicate && key[0] == KindEnded) {
+					if is, ok := after[key]; is != was && !(ok && (key[0] == keys.KindJob || key[0] == keys.KindPhase)) && !(removesDuplicate && key[0] == keys.KindEnded) {
 						t.Fatalf("the repair changed row %q", key)
 					}
 				}
@@ -157,7 +159,7 @@ func openable(plant func(*memState) bool) func(*memState) bool {
 	return func(s *memState) (ok bool) {
 		defer func() {
 			if p := recover(); p != nil {
-				_ = p.(CorruptRow)
+				_ = p.(keys.CorruptRow)
 			}
 		}()
 		return plant(s) && Open(1, s) != nil
@@ -189,7 +191,7 @@ func TestArbitraryDamageIsDiagnosedAndRepairedWithoutPanic(t *testing.T) {
 func damageAtRandom(rng *rand.Rand, s *memState) {
 	for left := 1 + rng.IntN(3); left > 0; {
 		key := []byte(s.keys[rng.IntN(len(s.keys))])
-		if key[0] == KindMeta || key[0] == KindEvent {
+		if key[0] == keys.KindMeta || key[0] == keys.KindEvent {
 			continue
 		}
 		left--
@@ -208,21 +210,21 @@ func damageAtRandom(rng *rand.Rand, s *memState) {
 }
 
 func TestDiscardRemovesOnlyTheValueThatWasDiagnosed(t *testing.T) {
-	key := JobKey("t", "broken")
+	key := keys.Job("t", "broken")
 	sh := damagedShards(t, 1, added(key, []byte{0xFF}))[0]
-	loss := Diagnose(sh.s).Losses[0]
+	loss := check.Diagnose(sh.s).Losses[0]
 	sh.s.Set(key, []byte{0xFE})
 	if sh.followAdvice(loss); sh.s.values[string(key)] == nil {
 		t.Fatal("a row was discarded although it had changed")
 	}
-	if sh.followAdvice(Diagnose(sh.s).Losses[0]); sh.s.values[string(key)] != nil {
+	if sh.followAdvice(check.Diagnose(sh.s).Losses[0]); sh.s.values[string(key)] != nil {
 		t.Fatal("the row was not discarded")
 	}
 }
 
 // rowCounter counts the rows that are read.
 type rowCounter struct {
-	Reader
+	rows.Reader
 	rows int
 }
 
@@ -238,9 +240,9 @@ func (r *rowCounter) Scan(start, end []byte, fn func(key, value []byte) bool) {
 func TestDiagnosisReadsRowsInProportionToTheShardEvenIfAllAreDamaged(t *testing.T) {
 	reads := func(jobs int) int {
 		sh := recurringShard(jobs)
-		everywhere(without(KindTimer, anyRow))(sh.s)
+		everywhere(without(keys.KindTimer, anyRow))(sh.s)
 		r := &rowCounter{Reader: sh.s}
-		Diagnose(r)
+		check.Diagnose(r)
 		return r.rows
 	}
 	if small, large := reads(100), reads(1000); large > 11*small {
@@ -249,15 +251,15 @@ func TestDiagnosisReadsRowsInProportionToTheShardEvenIfAllAreDamaged(t *testing.
 }
 
 func TestDiagnosisListsALimitedNumberOfLosses(t *testing.T) {
-	sh := recurringShard(MaxLosses + 1)
-	for range MaxLosses {
-		without(KindTimer, timerOf(TimerOneShot))(sh.s)
+	sh := recurringShard(check.MaxLosses + 1)
+	for range check.MaxLosses {
+		without(keys.KindTimer, timerOf(keys.TimerOneShot))(sh.s)
 	}
-	if d := Diagnose(sh.s); len(d.Losses) != MaxLosses || d.MoreLosses {
+	if d := check.Diagnose(sh.s); len(d.Losses) != check.MaxLosses || d.MoreLosses {
 		t.Errorf("at the limit: %d losses, more: %v", len(d.Losses), d.MoreLosses)
 	}
-	without(KindTimer, timerOf(TimerOneShot))(sh.s)
-	if d := Diagnose(sh.s); len(d.Losses) != MaxLosses || !d.MoreLosses {
+	without(keys.KindTimer, timerOf(keys.TimerOneShot))(sh.s)
+	if d := check.Diagnose(sh.s); len(d.Losses) != check.MaxLosses || !d.MoreLosses {
 		t.Errorf("beyond the limit: %d losses, more: %v", len(d.Losses), d.MoreLosses)
 	}
 }
@@ -265,9 +267,9 @@ func TestDiagnosisListsALimitedNumberOfLosses(t *testing.T) {
 func TestDiagnosisNamesALimitedNumberOfRowsAndRemovesStrayTimersFirst(t *testing.T) {
 	const jobs, strays, limit = 20, 5, 7
 	sh := recurringShard(jobs)
-	everywhere(without(KindTimer, timerOf(TimerRecurring)))(sh.s)
+	everywhere(without(keys.KindTimer, timerOf(keys.TimerRecurring)))(sh.s)
 	for i := range strays {
-		sh.s.Set(keys.JobTimer(bound.MaxInstantMS, TimerRecurring, "t", fmt.Sprint("nobody-", i)), nil)
+		sh.s.Set(keys.JobTimer(bound.MaxInstantMS, keys.TimerRecurring, "t", fmt.Sprint("nobody-", i)), nil)
 	}
 	d := check.DiagnoseWithin(sh.s, limit)
 	if len(d.Rows) != limit || d.Rows[strays-1].Action != storagev1.RowAction_ROW_ACTION_REMOVE_TIMER || d.Actions[0].Count != strays || d.Actions[1].Count != jobs {
@@ -280,15 +282,15 @@ func TestDiagnosisNamesALimitedNumberOfRowsAndRemovesStrayTimersFirst(t *testing
 }
 
 func TestAnUnreadableRowCanBeDiscardedDuringADryRun(t *testing.T) {
-	s := newAuditShard(t, MaxLevel)
+	s := newAuditShard(t, bound.MaxLevel)
 	if r := s.do(&storagev1.Command{StartTask: &storagev1.StartTask{
 		Id: "task", Kind: storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS, Filter: &storagev1.Filter{Tenant: "t", Queue: "q"}, DryRun: true,
 	}}); r.Refusal != nil {
 		t.Fatal(r.Refusal)
 	}
-	key := JobKey("t", "unreadable")
+	key := keys.Job("t", "unreadable")
 	s.rows.Set(key, []byte{0xff})
-	s.do(&storagev1.Command{Repair: &storagev1.Repair{Rows: []*storagev1.RepairRow{Diagnose(s.rows).Losses[0].Row}}})
+	s.do(&storagev1.Command{Repair: &storagev1.Repair{Rows: []*storagev1.RepairRow{check.Diagnose(s.rows).Losses[0].Row}}})
 	if _, ok := s.rows.Get(key); ok {
 		t.Error("the row is still there")
 	}

@@ -48,7 +48,7 @@
 // This package connects the parts (open.go) and passes commands to them (machine.go). Most other
 // names are aliases and wrappers. A wrapper's comment is also the contract of the function that it
 // calls. An alias is documented where it is defined, with its fields and methods, as in
-// "go doc ./fsm/internal/result Effects". Imports run down this list:
+// "go doc ./fsm/result Effects". Imports run down this list:
 //
 //	reports     demand
 //	commands    admin undelete quarantine bulk deadletters durable jobs recurring workflows executions

@@ -5,8 +5,12 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -46,14 +50,14 @@ func (s jitterShard) fireRuns(n int64) {
 // ready returns the ready executions in the order of their rows, after checking the shard.
 func (s jitterShard) ready() (executions []*storagev1.Execution, order string) {
 	s.t.Helper()
-	Check(s.s, func(v Violation) { s.t.Errorf("%+v", v) })
-	s.s.Scan([]byte{KindReady}, []byte{KindReady + 1}, func(key, value []byte) bool {
+	check.Shard(s.s, func(v check.Violation) { s.t.Errorf("%+v", v) })
+	s.s.Scan([]byte{keys.KindReady}, []byte{keys.KindReady + 1}, func(key, value []byte) bool {
 		e := &storagev1.Execution{}
 		if err := e.UnmarshalVT(value); err != nil {
 			s.t.Fatal(err)
 		}
-		if ref, err := DecodeReady(key); err != nil || ref.NominalMS != e.NominalMs {
-			s.t.Errorf("the key of %s has the nominal time %d; error %v", ExecutionID(e), ref.NominalMS, err)
+		if ref, err := query.DecodeReady(key); err != nil || ref.NominalMS != e.NominalMs {
+			s.t.Errorf("the key of %s has the nominal time %d; error %v", keys.ExecutionID(e), ref.NominalMS, err)
 		}
 		executions, order = append(executions, e), order+e.JobId
 		return true
@@ -68,14 +72,14 @@ func (s jitterShard) expectOrder(want string) {
 		s.t.Errorf("the ready rows are in the order %s, want %s", order, want)
 	}
 	for _, e := range executions {
-		if _, _, ok := Find(s.s, ExecutionID(e)); !ok {
-			s.t.Errorf("%s is not found", ExecutionID(e))
+		if _, _, ok := query.Find(s.s, keys.ExecutionID(e)); !ok {
+			s.t.Errorf("%s is not found", keys.ExecutionID(e))
 		}
 	}
 }
 
 func TestReadyRowsSortByDueTime(t *testing.T) {
-	s := newJitterShard(t, MaxLevel, unchanged)
+	s := newJitterShard(t, bound.MaxLevel, unchanged)
 	s.fireRuns(2)
 	s.expectOrder("dcbadcba")
 }
@@ -84,8 +88,8 @@ func TestHousekeepingReordersTheReadyRowsOfLevel4(t *testing.T) {
 	s := newJitterShard(t, 4, func(job *storagev1.CreateJob) { job.Template.StartDeadlineMs = 50_000 })
 	s.fireRuns(2)
 	s.expectOrder("abcdabcd")
-	s.apply(raiseTo(MaxLevel))
-	for steps := 0; HousekeepDue(s.s, s.now, 0); steps++ {
+	s.apply(raiseTo(bound.MaxLevel))
+	for steps := 0; rows.HousekeepDue(s.s, s.now, 0); steps++ {
 		if executions, _ := s.ready(); len(executions) != 8 || steps > 8 {
 			t.Fatalf("after %d steps there are %d ready rows", steps, len(executions))
 		}
@@ -99,27 +103,27 @@ func TestHousekeepingReordersTheReadyRowsOfLevel4(t *testing.T) {
 }
 
 func TestAReadyExecutionIsFoundAfterItsJobsJitterHasChanged(t *testing.T) {
-	s := newJitterShard(t, MaxLevel, unchanged)
+	s := newJitterShard(t, bound.MaxLevel, unchanged)
 	s.fireRuns(1)
 	executions, _ := s.ready()
-	id := ExecutionID(executions[3])
+	id := keys.ExecutionID(executions[3])
 	for change := range int64(series.MaxFormerOffsets + 1) {
-		if _, _, ok := Find(s.s, id); !ok {
+		if _, _, ok := query.Find(s.s, id); !ok {
 			t.Fatalf("after %d changes, the execution is not found", change)
 		}
 		s.apply(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
 			Tenant: "tenant", JobId: "a", Fields: []string{"schedule"}, Schedule: jitterSchedule(100 + change),
 		}})
 	}
-	if _, _, ok := Find(s.s, id); ok {
+	if _, _, ok := query.Find(s.s, id); ok {
 		t.Errorf("the job remembers more than %d offsets", series.MaxFormerOffsets)
 	}
-	if leases := s.apply(claimOf(ReadyKey(executions[3]))).Leases; len(leases) != 1 {
+	if leases := s.apply(claimOf(keys.Ready(executions[3]))).Leases; len(leases) != 1 {
 		t.Error("the execution cannot be leased")
 	}
 
 	s.apply(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "tenant", JobId: "b"}})
-	if _, _, ok := Find(s.s, ExecutionID(executions[2])); !ok {
+	if _, _, ok := query.Find(s.s, keys.ExecutionID(executions[2])); !ok {
 		t.Error("the ready execution of a deleted job is not found")
 	}
 }
@@ -130,13 +134,13 @@ func TestAReadyExecutionIsFoundIfItsJitterChangedAtLevel4(t *testing.T) {
 	s.apply(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
 		Tenant: "tenant", JobId: "a", Fields: []string{"schedule"}, Schedule: jitterSchedule(100),
 	}})
-	s.apply(raiseTo(MaxLevel))
+	s.apply(raiseTo(bound.MaxLevel))
 	s.apply(&storagev1.Command{Housekeep: &storagev1.Housekeep{}})
 	s.expectOrder("adcb") // the row of job a keeps its key
 }
 
 func TestTheReadyExecutionOfADeletedJobIsFoundAfterItsIDIsReused(t *testing.T) {
-	s := newJitterShard(t, MaxLevel, unchanged)
+	s := newJitterShard(t, bound.MaxLevel, unchanged)
 	s.fireRuns(1)
 	s.apply(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "tenant", JobId: "a"}})
 	create := createMany(0, 1, 0)
@@ -147,8 +151,8 @@ func TestTheReadyExecutionOfADeletedJobIsFoundAfterItsIDIsReused(t *testing.T) {
 }
 
 func TestOccurrencesSkipTheJitteredRowsOfOtherJobs(t *testing.T) {
-	s := newJitterShard(t, MaxLevel, unchanged)
-	others := createMany(0, MaxBatch, 0)
+	s := newJitterShard(t, bound.MaxLevel, unchanged)
+	others := createMany(0, bound.MaxBatch, 0)
 	for i, job := range others.CreateJobs.Items {
 		job.Schedule = jitterSchedule(int64(i + 1))
 	}
@@ -158,14 +162,14 @@ func TestOccurrencesSkipTheJitteredRowsOfOtherJobs(t *testing.T) {
 		s.s.resetCounts()
 	}
 	counter := &seekCounter{Reader: s.s}
-	page, _ := ReadOccurrences(counter, OccurrenceQuery{Tenant: "tenant", JobID: "a", ToMS: s.now, NowMS: s.now}, nil, 100)
+	page, _ := query.ReadOccurrences(counter, query.OccurrenceQuery{Tenant: "tenant", JobID: "a", ToMS: s.now, NowMS: s.now}, nil, 100)
 	if len(page.List) != 4 || page.Next != nil || counter.seeks > 50 {
 		t.Errorf("%d seeks found %v, and the next page is at %q", counter.seeks, shown(page.List), page.Next)
 	}
 }
 
 type seekCounter struct {
-	Reader
+	rows.Reader
 	seeks int
 }
 
@@ -175,12 +179,12 @@ func (c *seekCounter) Scan(start, end []byte, fn func(key, value []byte) bool) {
 }
 
 func TestCancellingAJitteredWorkflowRunCancelsItsReadySteps(t *testing.T) {
-	s := newJitterShard(t, MaxLevel, func(job *storagev1.CreateJob) { job.Template.Steps = []*storagev1.Step{{Name: "first"}} })
+	s := newJitterShard(t, bound.MaxLevel, func(job *storagev1.CreateJob) { job.Template.Steps = []*storagev1.Step{{Name: "first"}} })
 	s.fireRuns(1)
 	s.expectOrder("dcba")
-	run := Identity{Tenant: "tenant", JobID: "a", Incarnation: 1, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMS: epochMS + 1}
-	e, key, _ := Find(s.s, run.String())
-	if steps, _ := WaitingSteps(s.s, e); len(steps) != 1 {
+	run := keys.Identity{Tenant: "tenant", JobID: "a", Incarnation: 1, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMS: epochMS + 1}
+	e, key, _ := query.Find(s.s, run.String())
+	if steps, _ := query.WaitingSteps(s.s, e); len(steps) != 1 {
 		t.Errorf("the run has %d waiting steps, want 1", len(steps))
 	}
 	s.apply(&storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: run.String(), Hint: key}})
@@ -195,9 +199,9 @@ func TestAClaimMakesOnlyTheRunsReadyThatWereDueBeforeItsLastPick(t *testing.T) {
 		intervalMS     int64
 		ready, skipped int
 	}{
-		"jobs with one interval":  {MaxLevel, storagev1.Overlap_OVERLAP_ALLOW, jitterIntervalMS, 0, 0},
-		"one job runs more often": {MaxLevel, storagev1.Overlap_OVERLAP_ALLOW, 4000, 2, 0},
-		"overlapping runs":        {MaxLevel, storagev1.Overlap_OVERLAP_SKIP, jitterIntervalMS, 0, 6},
+		"jobs with one interval":  {bound.MaxLevel, storagev1.Overlap_OVERLAP_ALLOW, jitterIntervalMS, 0, 0},
+		"one job runs more often": {bound.MaxLevel, storagev1.Overlap_OVERLAP_ALLOW, 4000, 2, 0},
+		"overlapping runs":        {bound.MaxLevel, storagev1.Overlap_OVERLAP_SKIP, jitterIntervalMS, 0, 6},
 		"level 4":                 {4, storagev1.Overlap_OVERLAP_ALLOW, jitterIntervalMS, 6, 0},
 	} {
 		s := newJitterShard(t, c.level, func(job *storagev1.CreateJob) {
@@ -216,22 +220,22 @@ func TestAClaimMakesOnlyTheRunsReadyThatWereDueBeforeItsLastPick(t *testing.T) {
 }
 
 func TestAClaimLeavesNoRunAsATimerThatIsAboutToBeMissed(t *testing.T) {
-	s := newJitterShard(t, MaxLevel, unchanged)
-	s.now += MissedAfterMS
+	s := newJitterShard(t, bound.MaxLevel, unchanged)
+	s.now += bound.MissedAfterMS
 	s.apply(claimOf(timerKeys(s.s, func(keys.Timer) bool { return true })...))
-	if old := timerKeys(s.s, func(t keys.Timer) bool { return t.Kind == TimerRecurring && t.AtMS < s.now-MissedAfterMS/2 }); len(old) > 0 {
+	if old := timerKeys(s.s, func(t keys.Timer) bool { return t.Kind == keys.TimerRecurring && t.AtMS < s.now-bound.MissedAfterMS/2 }); len(old) > 0 {
 		t.Errorf("the timers %q are left", old)
 	}
 }
 
 func TestTheWorkOfARecurringTimerIsKnownWithoutItsJob(t *testing.T) {
-	s := newJitterShard(t, MaxLevel, func(job *storagev1.CreateJob) { job.Template.FairnessKey = "customer" })
+	s := newJitterShard(t, bound.MaxLevel, func(job *storagev1.CreateJob) { job.Template.FairnessKey = "customer" })
 	s.apply(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
 		Tenant: "tenant", JobId: "a", Fields: []string{"priority"}, Template: &storagev1.Template{Priority: 9},
 	}})
 	var predicted []string
-	s.s.Scan([]byte{KindTimer}, []byte{KindTimer + 1}, func(key, value []byte) bool {
-		work, err := ReadTimerWork(newMemState(), key, value)
+	s.s.Scan([]byte{keys.KindTimer}, []byte{keys.KindTimer + 1}, func(key, value []byte) bool {
+		work, err := rows.ReadTimerWork(newMemState(), key, value)
 		if err != nil || !work.CanWait {
 			t.Errorf("timer %q has the work %+v; error %v", key, work, err)
 		}
@@ -241,7 +245,7 @@ func TestTheWorkOfARecurringTimerIsKnownWithoutItsJob(t *testing.T) {
 	s.fireRuns(1)
 	executions, _ := s.ready()
 	for _, e := range executions {
-		if key := ReadyKey(e); !slices.Contains(predicted, string(key)) {
+		if key := keys.Ready(e); !slices.Contains(predicted, string(key)) {
 			t.Errorf("%q is not among the predicted keys %q", key, predicted)
 		}
 	}

@@ -4,7 +4,13 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/search"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -17,7 +23,7 @@ func TestD1AWorkerKilledAfterEachStepRepeatsNone(t *testing.T) {
 		r.now += bound.HourMS
 		e = r.leaseOnly()
 	}
-	journal := ReadJournal(r.s, e)
+	journal := query.ReadJournal(r.s, e)
 	if len(journal) != len(names) {
 		t.Fatalf("the journal is %v", journal)
 	}
@@ -27,7 +33,7 @@ func TestD1AWorkerKilledAfterEachStepRepeatsNone(t *testing.T) {
 		}
 	}
 	r.succeedWith(e, "")
-	r.expectState(ExecutionID(e), "succeeded")
+	r.expectState(keys.ExecutionID(e), "succeeded")
 }
 
 func TestD2AFrozenWorkerCannotRecord(t *testing.T) {
@@ -75,7 +81,7 @@ func TestD3EveryReplayTakesTheSameBranchAtTheDeadline(t *testing.T) {
 			if r.now += afterMS; timerIsFirst {
 				r.fireAfter(0, 0)
 			}
-			r.signal(ExecutionID(e), "approved", "yes")
+			r.signal(keys.ExecutionID(e), "approved", "yes")
 			for range 2 {
 				r.now += bound.DayMS
 				e = r.leaseOnly()
@@ -97,16 +103,16 @@ type sleeperShard struct {
 }
 
 // takeOver returns another replica of a shard, which has become its leader.
-func (sh *sleeperShard) takeOver(shard uint32, from Reader) *sleeperShard {
+func (sh *sleeperShard) takeOver(shard uint32, from rows.Reader) *sleeperShard {
 	next := *sh
 	next.s, next.term = copyByKind(from), sh.term+1
 	next.m = Open(shard, next.s)
 	next.must(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: next.term}})
-	Check(next.s, func(v Violation) { sh.t.Fatal(v) })
+	check.Shard(next.s, func(v check.Violation) { sh.t.Fatal(v) })
 	return &next
 }
 
-func (sh *sleeperShard) must(c *storagev1.Command) Result {
+func (sh *sleeperShard) must(c *storagev1.Command) result.Result {
 	sh.index++
 	results, _ := sh.m.Apply(sh.s, sh.index, &storagev1.Entry{Term: sh.term, StampMs: sh.now, Commands: []*storagev1.Command{c}})
 	if r := results[0].Refusal; r != nil {
@@ -118,7 +124,7 @@ func (sh *sleeperShard) must(c *storagev1.Command) Result {
 // work runs all due executions with a handler that sleeps, and returns their number.
 func (sh *sleeperShard) work(sleepMS int64) (n int) {
 	for more := true; more; {
-		fired := sh.must(demandFor(MaxBatch))
+		fired := sh.must(demandFor(bound.MaxBatch))
 		writes, reports := &storagev1.JournalWrites{}, completeAll(fired.Leases, storagev1.Outcome_OUTCOME_SUCCEEDED)
 		for _, e := range fired.Leases {
 			writes.Items = append(writes.Items, writesUnder(e, durableSleep("month", sleepMS)).JournalWrites.Items...)
@@ -138,9 +144,9 @@ func TestD4JobsSleepForAMonthAcrossAFailoverAndASplit(t *testing.T) {
 	const monthMS = 30 * bound.DayMS
 	jobs := testtier.Size(3000, 100_000)
 	parent := (&sleeperShard{t: t, now: epochMS}).takeOver(1, newMemState())
-	parent.must(raiseTo(MaxLevel))
-	for from := 0; from < jobs; from += MaxBatch {
-		parent.must(createMany(from, MaxBatch, epochMS))
+	parent.must(raiseTo(bound.MaxLevel))
+	for from := 0; from < jobs; from += bound.MaxBatch {
+		parent.must(createMany(from, bound.MaxBatch, epochMS))
 		parent.work(monthMS)
 	}
 	parent.now += monthMS / 2
@@ -148,7 +154,7 @@ func TestD4JobsSleepForAMonthAcrossAFailoverAndASplit(t *testing.T) {
 	if early, meta := parent.work(monthMS), parent.m.Meta(); early != 0 || meta.Leased != 0 || int(meta.Suspended) != jobs {
 		t.Fatalf("%d jobs continued after the failover: %v", early, meta)
 	}
-	s := splitInto(1, 2, Slots/2)
+	s := splitInto(1, 2, keys.Slots/2)
 	parent.must(beginSplit(s))
 	parent.must(sealSplit(s))
 	heir, other := childrenOf(t, parent.s)
@@ -171,24 +177,24 @@ func TestD4JobsSleepForAMonthAcrossAFailoverAndASplit(t *testing.T) {
 
 func TestD5AParentResumesOnceWithTheOutcomesOfAThousandChildren(t *testing.T) {
 	r, parent := startOrder(t, nil)
-	names := entryNames("child", MaxBatch)
+	names := entryNames("child", bound.MaxBatch)
 	r.writeEach(parent, names, durableChild)
 	r.must(reportCommand(awaitReport(parent, true, names...)))
 	for i := range names { // one worker slot, without a verification after each command
 		r.entry(&storagev1.Command{Advance: &storagev1.Advance{Limit: 1, Demand: []*storagev1.Demand{{ClaimId: "c", Queues: []string{"q"}, Max: 1}}}})
 		var child *storagev1.Execution
-		ScanLeases(r.s, func(e *storagev1.Execution) bool { child = e.CloneVT(); return false })
+		search.ScanLeases(r.s, func(e *storagev1.Execution) bool { child = e.CloneVT(); return false })
 		if meta := r.m.Meta(); meta.Leased != 1 || meta.Suspended != 1 {
 			t.Fatalf("after %d children: %v", i, meta)
 		}
-		c := &storagev1.Completion{ExecutionId: ExecutionID(child), Fencing: child.Fencing, Outcome: outcomes["succeeded"], Result: child.Template.Payload}
+		c := &storagev1.Completion{ExecutionId: keys.ExecutionID(child), Fencing: child.Fencing, Outcome: outcomes["succeeded"], Result: child.Template.Payload}
 		if child.Parent.Name == "child7" {
 			c.Outcome, c.Error = outcomes["final"], "out of stock"
 		}
 		r.entry(reportCommand(c))
 	}
 	parent = r.expectLeases("order")[0]
-	journal := ReadJournal(r.s, parent)
+	journal := query.ReadJournal(r.s, parent)
 	if parent.Attempt != 2 || len(journal) != len(names) {
 		t.Fatalf("attempt %d has %d entries", parent.Attempt, len(journal))
 	}
@@ -220,14 +226,14 @@ func TestD6CancellingAParentStopsItsDescendantsAndLeavesNoRows(t *testing.T) {
 	r.report(children["ready"], "released", 0)
 	grandchild := r.suspendOn(children["suspended"], durableChild("grandchild"))
 
-	r.cancelByID(ExecutionID(parent))
+	r.cancelByID(keys.ExecutionID(parent))
 	running := children["running"]
-	if r.beatWithLogs(running, nil); !r.expectState(ExecutionID(running), "leased").CancelRequested {
+	if r.beatWithLogs(running, nil); !r.expectState(keys.ExecutionID(running), "leased").CancelRequested {
 		t.Error("the worker was not asked to stop")
 	}
 	r.report(running, "failed", 0)
 	r.report(children["failing"], "failed", bound.DayMS)
-	for _, item := range slices.Concat(started, []Item{{Entry: grandchild}}) {
+	for _, item := range slices.Concat(started, []result.Item{{Entry: grandchild}}) {
 		if e := r.expectState(r.executionOf(item.Entry.ChildJobId), "cancelled"); e.Error != "its parent has ended" {
 			t.Errorf("child %s has the error %q", item.Entry.Name, e.Error)
 		}

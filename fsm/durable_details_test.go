@@ -3,6 +3,9 @@ package fsm
 import (
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -14,14 +17,14 @@ func caughtFailure(name string, attempt uint32) *storagev1.JournalWrite {
 }
 
 func TestTheDetailsOfAFailureAreStoredFromLevel6(t *testing.T) {
-	for level, want := range map[uint32]string{SafeDefaultsLevel - 1: "", SafeDefaultsLevel: "details"} {
+	for level, want := range map[uint32]string{bound.SafeDefaultsLevel - 1: "", bound.SafeDefaultsLevel: "details"} {
 		r := durableShard{orderingShard{restoredShard{newRecorder(1, level), t}}}
 		r.createJob("order", &storagev1.Schedule{}, nil)
-		r.now, _ = FirstTimer(r.s)
+		r.now, _ = query.FirstTimer(r.s)
 		e := r.leaseOnly()
 		r.must(writesUnder(e, caughtFailure("ship", 1)))
-		found, _, _ := Find(r.s, ExecutionID(e))
-		entry := ReadAwaitedEntries(r.s, found, []string{"ship"}, r.now).Finished[0]
+		found, _, _ := query.Find(r.s, keys.ExecutionID(e))
+		entry := query.ReadAwaitedEntries(r.s, found, []string{"ship"}, r.now).Finished[0]
 		if string(entry.Value) != want || entry.RecordsFailures != (want != "") {
 			t.Errorf("level %d has stored %v", level, entry)
 		}

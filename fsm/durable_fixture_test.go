@@ -6,9 +6,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -33,13 +35,13 @@ func durableFailure(name string, attempt uint32, nonRetryable bool) *storagev1.J
 }
 
 func durableFinish(names ...string) *storagev1.JournalWrite {
-	return &storagev1.JournalWrite{Finish: names, FinishRows: MaxBatch}
+	return &storagev1.JournalWrite{Finish: names, FinishRows: bound.MaxBatch}
 }
 
 // failedStepReport ends an attempt permanently, because of the failure of a function.
 func failedStepReport(e *storagev1.Execution, name string) *storagev1.Completion {
 	return &storagev1.Completion{
-		ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_FAILED_FINAL, FailedStep: name,
+		ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_FAILED_FINAL, FailedStep: name,
 	}
 }
 
@@ -63,17 +65,17 @@ func durableChild(name string) *storagev1.JournalWrite {
 func writesUnder(e *storagev1.Execution, writes ...*storagev1.JournalWrite) *storagev1.Command {
 	batch := (&storagev1.JournalWrites{Items: writes}).CloneVT()
 	for _, w := range batch.Items {
-		w.ExecutionId, w.Fencing = ExecutionID(e), e.Fencing
+		w.ExecutionId, w.Fencing = keys.ExecutionID(e), e.Fencing
 	}
 	return &storagev1.Command{JournalWrites: batch}
 }
 
 func awaitReport(e *storagev1.Execution, all bool, names ...string) *storagev1.Completion {
-	return &storagev1.Completion{ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SNOOZED, Awaits: names, AwaitsAll: all}
+	return &storagev1.Completion{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SNOOZED, Awaits: names, AwaitsAll: all}
 }
 
-func hintedSignal(r Reader, executionID, name, payload string) *storagev1.Command {
-	_, hint, _ := Find(r, executionID)
+func hintedSignal(r rows.Reader, executionID, name, payload string) *storagev1.Command {
+	_, hint, _ := query.Find(r, executionID)
 	return &storagev1.Command{Signal: &storagev1.Signal{ExecutionId: executionID, Hint: hint, Name: name, Payload: []byte(payload)}}
 }
 
@@ -102,7 +104,7 @@ func startOrder(t *testing.T, change func(*storagev1.CreateJob)) (durableShard, 
 	t.Helper()
 	r := durableShard{newOrderingShard(t)}
 	r.createJob("order", &storagev1.Schedule{}, change)
-	r.now, _ = FirstTimer(r.s)
+	r.now, _ = query.FirstTimer(r.s)
 	return r, r.leaseOnly()
 }
 
@@ -137,7 +139,7 @@ func (r durableShard) write(e *storagev1.Execution, w *storagev1.JournalWrite, w
 }
 
 // writeEach sends a write for each name, in one command.
-func (r durableShard) writeEach(e *storagev1.Execution, names []string, write func(name string) *storagev1.JournalWrite) []Item {
+func (r durableShard) writeEach(e *storagev1.Execution, names []string, write func(name string) *storagev1.JournalWrite) []result.Item {
 	r.t.Helper()
 	var writes []*storagev1.JournalWrite
 	for _, name := range names {
@@ -150,7 +152,7 @@ func (r durableShard) writeEach(e *storagev1.Execution, names []string, write fu
 func (r durableShard) await(e *storagev1.Execution, want string, names ...string) *storagev1.Execution {
 	r.t.Helper()
 	r.must(reportCommand(awaitReport(e, false, names...)))
-	return r.expectState(ExecutionID(e), want)
+	return r.expectState(keys.ExecutionID(e), want)
 }
 
 // suspendOn writes an entry that is pending, and waits for it.
@@ -161,7 +163,7 @@ func (r durableShard) suspendOn(e *storagev1.Execution, w *storagev1.JournalWrit
 	return entry
 }
 
-func (r durableShard) signal(executionID, name, payload string) Item {
+func (r durableShard) signal(executionID, name, payload string) result.Item {
 	r.t.Helper()
 	return r.must(hintedSignal(r.s, executionID, name, payload)).Items[0]
 }
@@ -175,10 +177,10 @@ func (r durableShard) setJobState(jobID string, s storagev1.JobState) {
 func (r durableShard) expectNothingOutlivesRetention() {
 	r.t.Helper()
 	r.expectNoRowsAfter(2 * bound.DefaultDeadRetentionMS)
-	r.expectNoRowsAfter(2*bound.DefaultDeadRetentionMS, keys.KindExtended, KindJob, KindEnded, KindExpiry)
+	r.expectNoRowsAfter(2*bound.DefaultDeadRetentionMS, keys.KindExtended, keys.KindJob, keys.KindEnded, keys.KindExpiry)
 }
 
-func requireNoJournalRows(t failer, r Reader) {
+func requireNoJournalRows(t failer, r rows.Reader) {
 	t.Helper()
 	if key, _ := rows.First(r, keys.JournalAt(nil), keys.PrefixEnd(keys.JournalAt(nil))); key != nil {
 		t.Fatalf("the journal row %q is left", key)
@@ -188,7 +190,7 @@ func requireNoJournalRows(t failer, r Reader) {
 // stateByKind keeps each kind of row in a memState of its own, which makes insertions cheap enough for 100,000 jobs.
 type stateByKind []*memState
 
-func copyByKind(from Reader) (s stateByKind) {
+func copyByKind(from rows.Reader) (s stateByKind) {
 	for range 256 {
 		s = append(s, newMemState())
 	}

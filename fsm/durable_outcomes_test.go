@@ -4,16 +4,19 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // expectFinishOrder checks which of the named entries of an execution have finished, and in which order.
 func (r durableShard) expectFinishOrder(e *storagev1.Execution, names []string, want string) {
 	r.t.Helper()
-	found, _, _ := Find(r.s, ExecutionID(e))
+	found, _, _ := query.Find(r.s, keys.ExecutionID(e))
 	var got []string
-	for _, entry := range ReadAwaitedEntries(r.s, found, names, r.now).Finished {
+	for _, entry := range query.ReadAwaitedEntries(r.s, found, names, r.now).Finished {
 		got = append(got, entry.Name)
 	}
 	if strings.Join(got, " ") != want {
@@ -40,10 +43,10 @@ func TestATimerOrSignalBeatsALaterChildWhileTheParentHasNoWorker(t *testing.T) {
 		r.write(e, durableWait("s0", 0, entryNames("s", c.signals)[1:]...), "pending")
 		names := []string{"child", "timer", "s0"}
 		r.await(e, "retrying", names...)
-		r.signal(ExecutionID(e), "s0", strings.Repeat("x", c.bytes))
+		r.signal(keys.ExecutionID(e), "s0", strings.Repeat("x", c.bytes))
 		r.now += c.afterMS
 		r.must(reportCommand(&storagev1.Completion{
-			ExecutionId: ExecutionID(child), Fencing: child.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
+			ExecutionId: keys.ExecutionID(child), Fencing: child.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
 		}))
 		r.expectFinishOrder(e, names, c.want)
 	}
@@ -65,14 +68,14 @@ func TestAnUndeletedDeadLetterKeepsAFailureThatWasCompensatedAfterTheBackup(t *t
 	r.write(e, durableFailure("ship", 1, true), "failed no truck")
 	r.must(reportCommand(failedStepReport(e, "ship")))
 	parts := r.backUp()
-	r.requeueByID(ExecutionID(e))
+	r.requeueByID(keys.ExecutionID(e))
 	e = r.leaseOnly()
 	r.write(e, durableFailure("ship", 1, true), "failed no truck")
 	r.write(e, durableRun("refund", ""), "done")
-	r.must(reportCommand(&storagev1.Completion{ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_RELEASED}))
+	r.must(reportCommand(&storagev1.Completion{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_RELEASED}))
 	r.deleteAllJobs()
 	r.undelete("RESTORED", parts...)
-	r.requeueByID(ExecutionID(e))
+	r.requeueByID(keys.ExecutionID(e))
 	r.expectFinishOrder(r.leaseOnly(), []string{"ship", "refund"}, "ship refund")
 }
 
@@ -84,7 +87,7 @@ func TestMalformedOutcomesAreRefused(t *testing.T) {
 		return w
 	}
 	for _, w := range []*storagev1.JournalWrite{
-		durableFinish("a", "a"), durableFinish(""), {Finish: []string{"a"}}, {Finish: []string{"a"}, FinishRows: MaxBatch + 1},
+		durableFinish("a", "a"), durableFinish(""), {Finish: []string{"a"}}, {Finish: []string{"a"}, FinishRows: bound.MaxBatch + 1},
 		durableFailure("ship", 0, false), durableFailure("ship", 2, false),
 		changed(func(w *storagev1.JournalWrite) { w.Policy = nil }),
 		changed(func(w *storagev1.JournalWrite) { w.Policy.MaxAttempts = bound.MaxStepAttempts + 1 }),
@@ -94,7 +97,7 @@ func TestMalformedOutcomesAreRefused(t *testing.T) {
 			w.Failure.ErrorType = strings.Repeat("x", bound.MaxStepErrorTypeBytes+1)
 		}),
 	} {
-		if item := r.do(writesUnder(e, w)).Items[0]; item.Refusal == nil || item.Refusal.Code != InvalidArgument {
+		if item := r.do(writesUnder(e, w)).Items[0]; item.Refusal == nil || item.Refusal.Code != result.InvalidArgument {
 			t.Errorf("{%v} got %+v", w, item)
 		}
 	}

@@ -3,7 +3,9 @@ package fsm
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -47,7 +49,7 @@ func TestEarlySignalsDoNotReachANewJobWithTheSameID(t *testing.T) {
 
 func TestARepeatedSignalGetsItsFirstResultEvenAfterTheEnd(t *testing.T) {
 	r, e := startOrder(t, nil)
-	id := ExecutionID(e)
+	id := keys.ExecutionID(e)
 	first := r.signal(id, "approved", "yes")
 	r.now += 1000
 	r.succeedWith(e, "")
@@ -63,8 +65,8 @@ func TestRetryNowInventsNoTimeoutAndKeepsTheDeadline(t *testing.T) {
 		r, e := startOrder(t, nil)
 		r.suspendOn(e, w)
 		r.now += 1999
-		_, hint, _ := Find(r.s, ExecutionID(e))
-		r.must(&storagev1.Command{RetryExecution: &storagev1.RetryExecution{ExecutionId: ExecutionID(e), Hint: hint}})
+		_, hint, _ := query.Find(r.s, keys.ExecutionID(e))
+		r.must(&storagev1.Command{RetryExecution: &storagev1.RetryExecution{ExecutionId: keys.ExecutionID(e), Hint: hint}})
 		r.suspendOn(r.leaseOnly(), w)
 		r.expectLeases()
 		r.now++
@@ -90,17 +92,17 @@ func TestMaxElapsedCountsFromTheLatestProgress(t *testing.T) {
 		e = r.leaseOnly()
 		r.write(e, durableRun("slow", "1"), "done 1") // a replay is no progress
 		r.report(e, "failed", 1)
-		r.expectState(ExecutionID(e), "dead")
+		r.expectState(keys.ExecutionID(e), "dead")
 	}
 }
 
 func TestARepeatedSuspensionIsAcceptedOnceAndOtherNamesConflict(t *testing.T) {
 	r, e := startOrder(t, nil)
 	r.suspendOn(e, durableWait("ab", 0))
-	r.signal(ExecutionID(e), "ab", "")
+	r.signal(keys.ExecutionID(e), "ab", "")
 	repeat := func(all bool, names ...string) *storagev1.Command {
 		c := awaitReport(e, all, names...)
-		_, c.Hint, _ = Find(r.s, c.ExecutionId)
+		_, c.Hint, _ = query.Find(r.s, c.ExecutionId)
 		return reportCommand(c)
 	}
 	if got := state(r.must(repeat(false, "ab")).Items[0].State); got != "retrying" {
@@ -109,7 +111,7 @@ func TestARepeatedSuspensionIsAcceptedOnceAndOtherNamesConflict(t *testing.T) {
 	for _, c := range []*storagev1.Command{repeat(true, "ab"), repeat(false, "a", "b"), repeat(false)} {
 		r.expectRefusal(c, "different outcome")
 	}
-	r.expectState(ExecutionID(e), "ready")
+	r.expectState(keys.ExecutionID(e), "ready")
 }
 
 func TestAwaitingAnUnknownEntryMakesADeadLetter(t *testing.T) {
@@ -121,7 +123,7 @@ func TestAwaitingAnUnknownEntryMakesADeadLetter(t *testing.T) {
 
 func TestARequeueKeepsTheJournalExceptForForgottenEntries(t *testing.T) {
 	r, e := startOrder(t, nil)
-	id := ExecutionID(e)
+	id := keys.ExecutionID(e)
 	forget := func(names ...string) *storagev1.Command {
 		return requeueWith(id, &storagev1.DeadLetterOrder{Forget: names})
 	}
@@ -140,8 +142,8 @@ func TestARequeueKeepsTheJournalExceptForForgottenEntries(t *testing.T) {
 	r.write(e, durableWait("approved", 0), "done approved yes")
 	r.suspendOn(e, durableChild("ship"))
 	second := r.leaseOnly()
-	r.expectRefusal(requeueWith(ExecutionID(failed), nil), "--detach")
-	r.detach(ExecutionID(failed))
+	r.expectRefusal(requeueWith(keys.ExecutionID(failed), nil), "--detach")
+	r.detach(keys.ExecutionID(failed))
 	r.succeedWith(r.leaseOnly(), "old")
 	r.expectLeases()
 	r.succeedWith(second, "new")
@@ -157,7 +159,7 @@ func TestAWaitForChildrenRecordsTheFirstToEnd(t *testing.T) {
 	r.succeedWith(children["other"], "")
 	r.expectLeases()
 	r.succeedWith(children["b"], "")
-	r.expectState(ExecutionID(e), "ready")
+	r.expectState(keys.ExecutionID(e), "ready")
 	r.succeedWith(children["a"], "")
 	r.write(r.leaseOnly(), first, "done b")
 }
@@ -181,7 +183,7 @@ func TestAChildThatNeverStartsResumesItsParent(t *testing.T) {
 
 func TestEachStepOfAWorkflowHasItsOwnJournal(t *testing.T) {
 	r, list := startOrder(t, withFanOut)
-	run := RunID(list)
+	run := query.RunID(list)
 	r.expectRefusal(hintedSignal(r.s, run, "approved", ""), "workflow run")
 	r.write(list, durableRun("charge", "list"), "done")
 	r.succeedWith(list, "2")
@@ -190,9 +192,9 @@ func TestEachStepOfAWorkflowHasItsOwnJournal(t *testing.T) {
 	for _, e := range items {
 		r.suspendOn(e, durableWait("approved", 0))
 	}
-	r.signal(ExecutionID(items[1]), "approved", "")
+	r.signal(keys.ExecutionID(items[1]), "approved", "")
 	r.runInOrder("each 1")
-	r.signal(ExecutionID(items[0]), "approved", "")
+	r.signal(keys.ExecutionID(items[0]), "approved", "")
 	r.report(r.leaseOnly(), "final", 0)
 	report := r.expectLeases("report 2")[0]
 	r.write(report, durableRun("send", "first"), "done")
@@ -219,7 +221,7 @@ func TestAStepThatItsRunsTimeoutCancelledCanStartChildrenAfterARequeue(t *testin
 	r.suspendOn(e, durableWait("approved", 0))
 	r.now += bound.HourMS
 	r.expectLeases()
-	r.requeueByID(RunID(e))
+	r.requeueByID(query.RunID(e))
 	r.suspendOn(r.leaseOnly(), durableChild("ship"))
 	r.succeedWith(r.leaseOnly(), "label")
 	r.write(r.leaseOnly(), durableChild("ship"), "done label")
@@ -230,7 +232,7 @@ func TestAWithdrawnStepLeavesNoSignalsForOneWithTheSameID(t *testing.T) {
 	steps := []*storagev1.Step{{Name: "only"}}
 	r.createJob("order", &storagev1.Schedule{}, func(c *storagev1.CreateJob) { c.Template.Steps = steps })
 	r.fireAfter(0, 0)
-	id := ExecutionID(r.dependents(KindReady, 1)[0])
+	id := keys.ExecutionID(r.dependents(keys.KindReady, 1)[0])
 	r.signal(id, "approved", "old")
 	for _, template := range []*storagev1.Template{{}, {Steps: steps}} {
 		r.must(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{Tenant: "t", JobId: "order", Fields: []string{"steps"}, Template: template}})
@@ -255,7 +257,7 @@ func TestAWorkflowCanBeAChild(t *testing.T) {
 	r.suspendOn(step, durableWait("approved", 0))
 	r.succeedWithout(e, abandoned.Position)
 	r.expectLeases()
-	r.expectState(RunID(step), "cancelled")
+	r.expectState(query.RunID(step), "cancelled")
 	r.expectNothingOutlivesRetention()
 }
 
@@ -274,7 +276,7 @@ func TestASuspendedExecutionCountsForOverlap(t *testing.T) {
 	r.suspendOn(e, durableWait("approved", 0))
 	r.now += bound.MinuteMS
 	r.expectLeases()
-	r.signal(ExecutionID(e), "approved", "")
+	r.signal(keys.ExecutionID(e), "approved", "")
 	r.runInOrder("order")
 	r.now += bound.MinuteMS
 	r.write(r.leaseOnly(), durableWait("approved", 0), "pending")
@@ -290,7 +292,7 @@ func TestTheNextOccurrenceCancelsASuspendedExecutionEvenIfItWasTriggered(t *test
 		e := r.leaseOnly()
 		r.suspendOn(e, durableWait("approved", 0))
 		r.fireAfter(bound.MinuteMS, 0)
-		r.expectState(ExecutionID(e), "cancelled")
+		r.expectState(keys.ExecutionID(e), "cancelled")
 	}
 }
 
@@ -302,13 +304,13 @@ func TestDurableStepsHaveNoEffectBelowTheirLevel(t *testing.T) {
 		e := r.leaseOnly()
 		write, signal, snooze := &storagev1.Command{}, &storagev1.Command{}, awaitReport(e, false)
 		if isSeen {
-			write, signal, snooze = writesUnder(e, durableChild("a")), hintedSignal(r.s, ExecutionID(e), "a", ""), awaitReport(e, true, "a", "")
+			write, signal, snooze = writesUnder(e, durableChild("a")), hintedSignal(r.s, keys.ExecutionID(e), "a", ""), awaitReport(e, true, "a", "")
 		}
 		r.expectRefusal(write, "empty command")
 		r.expectRefusal(signal, "empty command")
 		r.must(reportCommand(snooze))
 		r.report(r.leaseOnly(), "final", 0)
-		r.expectRefusal(requeueWith(ExecutionID(e), &storagev1.DeadLetterOrder{Forget: []string{"a"}}), "needs level 4")
+		r.expectRefusal(requeueWith(keys.ExecutionID(e), &storagev1.DeadLetterOrder{Forget: []string{"a"}}), "needs level 4")
 		return r.s.hash()
 	}
 	if hashAfter(true) != hashAfter(false) {

@@ -4,7 +4,10 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -16,7 +19,7 @@ func applyRandomLog(seed uint64, level uint32, check func(*memState, *storagev1.
 	r.play(400)
 	s := newMemState()
 	meta := &storagev1.Meta{Level: 1, History: 7}
-	s.Set(MetaKey(), rows.MustEncode(meta.MarshalVT()))
+	s.Set(keys.Meta(), rows.MustEncode(meta.MarshalVT()))
 	m := Open(1, s)
 	for i, e := range r.log {
 		for _, c := range e.Commands {
@@ -25,7 +28,7 @@ func applyRandomLog(seed uint64, level uint32, check func(*memState, *storagev1.
 		var record *storagev1.EventRecord
 		offset := m.Meta().EventOffset
 		m.Apply(s, uint64(i+1), e)
-		Events(s, offset, func(_ uint64, r *storagev1.EventRecord) bool { record = r; return true })
+		query.Events(s, offset, func(_ uint64, r *storagev1.EventRecord) bool { record = r; return true })
 		check(s, record)
 	}
 }
@@ -34,7 +37,7 @@ func TestEventsDescribeTheirJobAndCallerAtLevel2(t *testing.T) {
 	testtier.Slow(t)
 	for seed := range uint64(8) {
 		events := newReplay()
-		applyRandomLog(seed, MaxLevel, func(s *memState, record *storagev1.EventRecord) {
+		applyRandomLog(seed, bound.MaxLevel, func(s *memState, record *storagev1.EventRecord) {
 			if record == nil {
 				return
 			}
@@ -85,7 +88,7 @@ func TestEventsHaveNoNewFieldsAtLevel1(t *testing.T) {
 				t.Fatalf("the record is %v", record)
 			}
 		}
-		for _, task := range Tasks(s) {
+		for _, task := range rows.Tasks(s) {
 			if task.Origin != nil {
 				t.Fatalf("the task is %v", task)
 			}

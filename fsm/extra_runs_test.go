@@ -6,7 +6,11 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/search"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -51,7 +55,7 @@ func (r overlapShard) backfillLast(n int, isSequential bool) {
 	}
 }
 
-func (r overlapShard) setOverlap(policy storagev1.Overlap) Result {
+func (r overlapShard) setOverlap(policy storagev1.Overlap) result.Result {
 	r.t.Helper()
 	return r.must(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
 		Tenant: "t", JobId: "j", Fields: []string{"overlap"}, Overlap: policy, Template: &storagev1.Template{SafeDefaults: true},
@@ -137,7 +141,7 @@ func TestANewOccurrenceDoesNotCancelARequeuedRun(t *testing.T) {
 	r.now += bound.MinuteMS
 	failed := r.expectMinutes(1)[0]
 	r.report(failed, "final", 0)
-	r.requeueByID(ExecutionID(failed))
+	r.requeueByID(keys.ExecutionID(failed))
 	r.now += bound.MinuteMS
 	r.runMinutes(1, 2)
 }
@@ -179,9 +183,9 @@ func TestTheNextExtraRunStartsIfTheWokenOneIsCancelledInTheSameEntry(t *testing.
 	r := newOverlapShard(t, overlapSkip)
 	r.backfillLast(3, false)
 	first := r.expectMinutes(-3)[0]
-	second := IdentityOf(first)
+	second := keys.IdentityOf(first)
 	second.NominalMS += bound.MinuteMS
-	_, hint, _ := Find(r.s, second.String())
+	_, hint, _ := query.Find(r.s, second.String())
 	r.entry(
 		completeAll([]*storagev1.Execution{first}, storagev1.Outcome_OUTCOME_SUCCEEDED),
 		&storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: second.String(), Hint: hint}},
@@ -236,7 +240,7 @@ func TestRepeatingThePolicySkipKeepsTheOccurrenceThatWaitsForAnExtraRun(t *testi
 
 // inStates returns the job's executions in some states, without the steps of workflows.
 func (r overlapShard) inStates(states ...string) []*storagev1.Execution {
-	all, _ := ListExecutions(r.s, &storagev1.Selection{}, nil, 1<<20, 1<<20)
+	all, _ := query.ListExecutions(r.s, &storagev1.Selection{}, nil, 1<<20, 1<<20)
 	return slices.DeleteFunc(all, func(e *storagev1.Execution) bool {
 		return e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP || !slices.Contains(states, state(e.State))
 	})
@@ -255,7 +259,7 @@ func TestAJobWithAnOverlapPolicyHasOneActiveExecution(t *testing.T) {
 			})
 			onAny := func(do func(id string), states ...string) {
 				if found := r.inStates(states...); len(found) > 0 {
-					do(ExecutionID(found[rng.IntN(len(found))]))
+					do(keys.ExecutionID(found[rng.IntN(len(found))]))
 				}
 			}
 			cancel := func(id string) {
@@ -265,7 +269,7 @@ func TestAJobWithAnOverlapPolicyHasOneActiveExecution(t *testing.T) {
 			work := func(outcomes ...string) {
 				r.leaseAll()
 				var leases []*storagev1.Execution
-				ScanLeases(r.s, func(e *storagev1.Execution) bool {
+				search.ScanLeases(r.s, func(e *storagev1.Execution) bool {
 					leases = append(leases, e)
 					return true
 				})
@@ -300,7 +304,7 @@ func TestAJobWithAnOverlapPolicyHasOneActiveExecution(t *testing.T) {
 				work("succeeded")
 			}
 			for _, e := range r.inStates("cancelled", "skipped", "expired") {
-				if e.ExtraRun && !cancelled[ExecutionID(e)] {
+				if e.ExtraRun && !cancelled[keys.ExecutionID(e)] {
 					t.Errorf("an extra run was dropped: %v", e)
 				}
 			}

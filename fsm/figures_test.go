@@ -4,18 +4,22 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // Package taskfigures tests the figures through a machine. These tests cover what the machine itself decides.
 
 // nextFigures returns a command that continues from the stored position with one row, and is invalid if there are no new events.
-func nextFigures(r Reader, cursor string) *storagev1.Command {
-	meta := ReadMeta(r)
+func nextFigures(r rows.Reader, cursor string) *storagev1.Command {
+	meta := rows.ReadMeta(r)
 	c := &storagev1.PutFigures{
 		FromOffset: meta.FiguresOffset, ToOffset: meta.EventOffset, PreviousCursor: meta.FiguresCursor, Cursor: []byte(cursor),
-		Rows: []*storagev1.FiguresRow{{Key: append(FiguresPrefix(meta.ClockMs+bound.HourMS), cursor...), Value: []byte{1 << 3, 1}}},
+		Rows: []*storagev1.FiguresRow{{Key: append(keys.Figures(meta.ClockMs+bound.HourMS), cursor...), Value: []byte{1 << 3, 1}}},
 	}
 	if meta.FiguresBatchEnd != 0 {
 		c.ToOffset = meta.FiguresBatchEnd
@@ -28,18 +32,18 @@ func (m *modelTest) putFigures() {
 	c := nextFigures(m.s, choose(m, "", "a", "b"))
 	put := c.PutFigures
 	keepsPosition := len(put.Cursor) > 0 && bytes.Equal(put.Cursor, put.PreviousCursor)
-	if ReadMeta(m.s).Quarantine != nil || put.ToOffset == put.FromOffset || keepsPosition {
+	if rows.ReadMeta(m.s).Quarantine != nil || put.ToOffset == put.FromOffset || keepsPosition {
 		return
 	}
 	m.must(c)
-	m.expect(FailedPrecondition, c)
+	m.expect(result.FailedPrecondition, c)
 }
 
 func TestMalformedFiguresAreRefused(t *testing.T) {
 	s := newAuditShard(t, bound.FiguresLevel)
 	s.do(createMany(0, 1, s.nowMS))
 	for name, damage := range map[string]func(*storagev1.PutFigures){
-		"another kind of row": func(c *storagev1.PutFigures) { c.Rows[0].Key = JobKey("tenant", "job") },
+		"another kind of row": func(c *storagev1.PutFigures) { c.Rows[0].Key = keys.Job("tenant", "job") },
 		"no row":              func(c *storagev1.PutFigures) { c.Rows[0] = nil },
 		"a malformed value":   func(c *storagev1.PutFigures) { c.Rows[0].Value = []byte{0xff} },
 		"future events":       func(c *storagev1.PutFigures) { c.ToOffset++ },
@@ -61,21 +65,21 @@ func TestAReleasedLevelHasNoFigures(t *testing.T) {
 	s := newAuditShard(t, bound.FiguresLevel-1)
 	s.do(createMany(0, 1, s.nowMS))
 	s.do(completeAll(s.do(demandFor(1)).Leases, storagev1.Outcome_OUTCOME_SUCCEEDED))
-	ScanEndedAttempts(s.rows, 0, 100, func(int64, int) bool { return true }, func(ev *storagev1.Event) { t.Errorf("found %v", ev) })
+	query.ScanEndedAttempts(s.rows, 0, 100, func(int64, int) bool { return true }, func(ev *storagev1.Event) { t.Errorf("found %v", ev) })
 	if s.do(nextFigures(s.rows, "")).Refusal == nil || s.m.Meta().SucceededTotal != 1 {
 		t.Errorf("figures were accepted, or the job did not run: %v", s.m.Meta())
 	}
 }
 
 func TestEveryFailedAttemptOfARandomLogHasOneEvent(t *testing.T) {
-	r := newRecorder(1, MaxLevel)
+	r := newRecorder(1, bound.MaxLevel)
 	r.play(2000)
 	s, ended := newMemState(), map[storagev1.Outcome]uint64{}
 	m := Open(1, s)
 	for i, e := range r.log {
 		from := m.Meta().EventOffset
 		m.Apply(s, uint64(i+1), e)
-		ScanEndedAttempts(s, from, from+1, func(int64, int) bool { return true }, func(ev *storagev1.Event) { ended[ev.Ended]++ })
+		query.ScanEndedAttempts(s, from, from+1, func(int64, int) bool { return true }, func(ev *storagev1.Event) { ended[ev.Ended]++ })
 	}
 	meta := m.Meta()
 	got := [...]uint64{

@@ -7,8 +7,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/recurring"
+	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -58,7 +63,7 @@ func (b backlogShard) fillEveryState() {
 		create id=paused at=5h paused`)
 }
 
-func (b backlogShard) start(c *storagev1.StartTask) Result {
+func (b backlogShard) start(c *storagev1.StartTask) result.Result {
 	b.t.Helper()
 	if c.Id == "" {
 		c.Id = "task"
@@ -102,7 +107,7 @@ func (b backlogShard) run(c *storagev1.StartTask) *storagev1.Task {
 }
 
 func (b backlogShard) executions() []*storagev1.Execution {
-	all, _ := ListExecutions(b.s, &storagev1.Selection{}, nil, 10_000, 100_000)
+	all, _ := query.ListExecutions(b.s, &storagev1.Selection{}, nil, 10_000, 100_000)
 	return all
 }
 
@@ -138,7 +143,7 @@ func (b backlogShard) shuffle(rng *rand.Rand) {
 				b.do("update id=%s priority=%d", e.JobId, rng.IntN(10))
 			}
 		}
-		paused, _ := ListJobs(b.s, JobQuery{Where: &storagev1.Selection{Tenant: "t"}, State: storagev1.JobState_JOB_STATE_PAUSED}, nil, 100, 1000)
+		paused, _ := query.ListJobs(b.s, query.JobQuery{Where: &storagev1.Selection{Tenant: "t"}, State: storagev1.JobState_JOB_STATE_PAUSED}, nil, 100, 1000)
 		for _, j := range paused {
 			if rng.IntN(2) == 0 {
 				b.do("resume id=%s", j.JobID)
@@ -245,7 +250,7 @@ func TestNoMatchingExecutionStartsOnceACancelTaskHas(t *testing.T) {
 	b.do("create id=ready at=1s\ncreate id=waiting at=2s\nadvance now=1s")
 	b.start(&storagev1.StartTask{Kind: cancelKind})
 	b.do("claim\nadvance now=2s demand=w:q:5")
-	if got := ReadTask(b.s, "task").DoneCount; len(b.leases) != 0 || got != 2 {
+	if got := rows.ReadTask(b.s, "task").DoneCount; len(b.leases) != 0 || got != 2 {
 		t.Errorf("%d leases were granted and %d executions counted", len(b.leases), got)
 	}
 }
@@ -326,8 +331,8 @@ func TestAStepOfAFilterTaskIsBounded(t *testing.T) {
 			b.apply(&storagev1.Command{CreateJobs: create})
 		}
 		b.start(&storagev1.StartTask{Kind: kind})
-		if b.do("step-task limit=5000"); ReadTask(b.s, "task").DoneCount != MaxBatch {
-			t.Errorf("%v: after one step: %v", kind, ReadTask(b.s, "task"))
+		if b.do("step-task limit=5000"); rows.ReadTask(b.s, "task").DoneCount != bound.MaxBatch {
+			t.Errorf("%v: after one step: %v", kind, rows.ReadTask(b.s, "task"))
 		}
 		if got := b.finish("task", 0, nil); got.DoneCount != 1200 {
 			t.Errorf("%v: counted %d", kind, got.DoneCount)
@@ -337,15 +342,15 @@ func TestAStepOfAFilterTaskIsBounded(t *testing.T) {
 
 func TestATenantHasALimitedNumberOfCancelTasks(t *testing.T) {
 	b := newBacklogShard(t)
-	start := func(id, tenant string) *Refusal {
+	start := func(id, tenant string) *result.Refusal {
 		return b.start(&storagev1.StartTask{Id: id, Kind: cancelKind, Filter: &storagev1.Filter{Tenant: tenant}}).Refusal
 	}
-	for i := range MaxCancelTasks {
+	for i := range tasks.MaxCancelTasks {
 		if r := start(fmt.Sprint(i), "t"); r != nil {
 			t.Fatal(r)
 		}
 	}
-	if r := start("more", "t"); r == nil || r.Code != ResourceExhausted {
+	if r := start("more", "t"); r == nil || r.Code != result.ResourceExhausted {
 		t.Errorf("one more task: %v", r)
 	}
 	if start("0", "t") != nil || start("other", "t2") != nil {
@@ -375,8 +380,8 @@ func TestAnEarlyRetryIsReadyUnlessItsJobIsPaused(t *testing.T) {
 		if paused {
 			b.do("pause")
 		}
-		id := ExecutionID(b.leases[1])
-		_, hint, _ := Find(b.s, id)
+		id := keys.ExecutionID(b.leases[1])
+		_, hint, _ := query.Find(b.s, id)
 		retry := &storagev1.Command{RetryExecution: &storagev1.RetryExecution{ExecutionId: id, IdempotencyKey: "k", Hint: hint}}
 		if r := b.apply(retry)[0]; r.Refusal != nil || (len(b.fx.Ready) == 0) != paused || b.m.Meta().Retrying != 0 {
 			t.Errorf("paused %v: %v, with the effects %+v", paused, r.Refusal, b.fx)
@@ -390,7 +395,7 @@ func TestAnEarlyRetryIsReadyUnlessItsJobIsPaused(t *testing.T) {
 			t.Errorf("repeated: %v, with %d retrying", r.Refusal, b.m.Meta().Retrying)
 		}
 		b.do("housekeep now=25h")
-		if RetryResult(b.s, IdentityOf(b.leases[1]), "k") != nil {
+		if query.RetryResult(b.s, keys.IdentityOf(b.leases[1]), "k") != nil {
 			t.Error("the idempotency record is never removed")
 		}
 	}
@@ -401,7 +406,7 @@ func TestASequentialBackfillContinuesIfATaskCancelsItsExecutionDuringAResume(t *
 	b := newBacklogShard(t)
 	b.do("create every=1h catch-up=none\npause")
 	b.now += 3 * bound.HourMS
-	b.do("backfill from=1h to=2h in-turn\nstep-task id=%s", BackfillTaskID("t", "job", 1, "b"))
+	b.do("backfill from=1h to=2h in-turn\nstep-task id=%s", recurring.BackfillTaskID("t", "job", 1, "b"))
 	b.start(&storagev1.StartTask{Kind: cancelKind})
 	b.do("resume\nclaim")
 	if e := b.leases[1]; e.GetNominalMs() != epochMS+2*bound.HourMS {

@@ -4,14 +4,15 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // timerKeys returns the keys of the timers that keep accepts.
-func timerKeys(r Reader, keep func(keys.Timer) bool) (found [][]byte) {
-	r.Scan([]byte{KindTimer}, []byte{KindTimer + 1}, func(key, _ []byte) bool {
+func timerKeys(r rows.Reader, keep func(keys.Timer) bool) (found [][]byte) {
+	r.Scan([]byte{keys.KindTimer}, []byte{keys.KindTimer + 1}, func(key, _ []byte) bool {
 		if keep(keys.MustTimer(key)) {
 			found = append(found, bytes.Clone(key))
 		}
@@ -29,7 +30,7 @@ func TestAnAdvanceFiresTheDueTimersThatItNames(t *testing.T) {
 		s.nowMS += 1000
 		s.do(createWithID("later"))
 		all := timerKeys(s.rows, func(keys.Timer) bool { return true })
-		named := [][]byte{all[1], all[1], all[3], nil, []byte("t"), JobKey("t", "a")}
+		named := [][]byte{all[1], all[1], all[3], nil, []byte("t"), keys.Job("t", "a")}
 		r := s.do(&storagev1.Command{Advance: &storagev1.Advance{Timers: named}})
 		if ready := s.m.Meta().Ready; ready != wantReady || r.Fired != int(wantReady) || r.MoreDue {
 			t.Errorf("level %d: %d are ready after %+v", level, ready, r)
@@ -54,7 +55,7 @@ func TestAnAdvanceFiresNoMoreNamedTimersThanItsLimit(t *testing.T) {
 func TestAnAdvanceDoesNotLeaseTheJobsOfBackloggedFlows(t *testing.T) {
 	for level, want := range map[uint32]string{bound.BypassLevel - 1: "abcde", bound.BypassLevel: "bd"} {
 		s := newAuditShard(t, level)
-		for i, flow := range []TimerFlow{
+		for i, flow := range []rows.TimerFlow{
 			{Tenant: "t", FairnessKey: "k"}, {Tenant: "t", FairnessKey: "k2"}, {Tenant: "t", Priority: 9}, {Tenant: "u"}, {Tenant: "u", Priority: 9},
 		} {
 			c := createWithID(string(rune('a' + i)))
@@ -66,7 +67,7 @@ func TestAnAdvanceDoesNotLeaseTheJobsOfBackloggedFlows(t *testing.T) {
 		leased := ""
 		for _, e := range s.do(&storagev1.Command{Advance: &storagev1.Advance{
 			Demand:     []*storagev1.Demand{{ClaimId: "c", Worker: "w", Queues: []string{"q"}, Max: 5}},
-			Backlogged: [][]byte{ReadyPriorityPrefix("q", 9), ReadyStreamPrefix("q", 0, "t", "k")},
+			Backlogged: [][]byte{keys.ReadyPriorityPrefix("q", 9), keys.ReadyStreamPrefix("q", 0, "t", "k")},
 		}}).Leases {
 			leased += e.JobId
 		}

@@ -3,7 +3,8 @@ package fsm
 import (
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -32,7 +33,7 @@ type follower struct {
 	// copier copies only if the test steps it.
 	copier copier
 	// timerChanges are those of the last entry.
-	timerChanges []TimerChange
+	timerChanges []rows.TimerChange
 }
 
 func newFollower() *follower {
@@ -61,7 +62,7 @@ func (f *follower) prepare(step logStep) *storagev1.Entry {
 	return e
 }
 
-func (f *follower) apply(e *storagev1.Entry) []Result {
+func (f *follower) apply(e *storagev1.Entry) []result.Result {
 	f.index++
 	results, effects := f.m.Apply(f.copier.mirror(f), f.index, e)
 	f.timerChanges = effects.TimerChanges
@@ -75,9 +76,9 @@ func (f *follower) apply(e *storagev1.Entry) []Result {
 	return results
 }
 
-func codeOf(r *Refusal) Code {
+func codeOf(r *result.Refusal) result.Code {
 	if r == nil {
-		return OK
+		return result.OK
 	}
 	return r.Code
 }

@@ -3,14 +3,17 @@ package fsm
 import (
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-func forgetAll(r Reader) *storagev1.Command {
+func forgetAll(r rows.Reader) *storagev1.Command {
 	c := &storagev1.ForgetSettings{}
-	ScanQueues(r, func(q *storagev1.QueueSettings) { c.Queues = append(c.Queues, q) })
-	ScanTenants(r, func(t *storagev1.TenantSettings) { c.Tenants = append(c.Tenants, t) })
-	ScanPauseRules(r, func(rule *storagev1.PauseRule) { c.Rules = append(c.Rules, rule) })
+	settings.ScanQueues(r, func(q *storagev1.QueueSettings) { c.Queues = append(c.Queues, q) })
+	settings.ScanTenants(r, func(t *storagev1.TenantSettings) { c.Tenants = append(c.Tenants, t) })
+	settings.ScanPauseRules(r, func(rule *storagev1.PauseRule) { c.Rules = append(c.Rules, rule) })
 	return &storagev1.Command{ForgetSettings: c}
 }
 
@@ -25,14 +28,14 @@ func putEachKind(version uint64, isDeleted bool) []*storagev1.Command {
 func expectEachKindAt(t *testing.T, s *memState, want uint64) {
 	t.Helper()
 	checkInvariants(t, s)
-	got := [...]uint64{ReadQueue(s, "q").GetVersion(), ReadTenant(s, "t").GetVersion(), ReadPauseRule(s, "r").GetVersion()}
+	got := [...]uint64{settings.ReadQueue(s, "q").GetVersion(), settings.ReadTenant(s, "t").GetVersion(), settings.ReadPauseRule(s, "r").GetVersion()}
 	if got != [...]uint64{want, want, want} {
 		t.Fatalf("the versions are %v, want %d", got, want)
 	}
 }
 
 func TestDelayedCommandsDoNotAffectForgottenSettings(t *testing.T) {
-	r := newRecorder(1, MaxLevel)
+	r := newRecorder(1, bound.MaxLevel)
 	r.entry(putEachKind(2, true)...)
 	forget := forgetAll(r.s)
 	r.entry(forget)
@@ -56,9 +59,9 @@ func TestSettingsAreNotForgottenAtAReleasedLevel(t *testing.T) {
 }
 
 func TestAQueueThatHadExactKeyLimitsIsNotForgotten(t *testing.T) {
-	r := newRecorder(1, MaxLevel)
+	r := newRecorder(1, bound.MaxLevel)
 	r.entry(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 2, Deleted: true, ExactKeyChanges: 2}})
-	if r.entry(forgetAll(r.s)); ReadQueue(r.s, "q") == nil {
+	if r.entry(forgetAll(r.s)); settings.ReadQueue(r.s, "q") == nil {
 		t.Error("the count of changes is lost")
 	}
 }
@@ -71,7 +74,7 @@ func TestPartitionKeepsTheNewJobsOfATenantThatOneShardHasForgotten(t *testing.T)
 	c.shards[0].entry(forgetAll(c.shards[0].s))
 	id := c.jobIn(0, "a")
 	c.create(id, false)
-	c = c.restore(t, 3, ReadTenant(c.shards[1].s, "t"))
+	c = c.restore(t, 3, settings.ReadTenant(c.shards[1].s, "t"))
 	if c.finishTasks(t); c.job(id).State != storagev1.JobState_JOB_STATE_ACTIVE {
 		t.Errorf("the job is %v", c.job(id))
 	}

@@ -4,42 +4,43 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // FuzzKeys: no bytes make a parser panic, and what it accepts is what it would write.
 func FuzzKeys(f *testing.F) {
 	e := &storagev1.Execution{Tenant: "t", JobId: "j", Incarnation: 1, Kind: 1, NominalMs: 5, Template: &storagev1.Template{Queue: "q"}}
-	id := IdentityOf(e)
+	id := keys.IdentityOf(e)
 	for _, key := range [][]byte{
-		ReadyKey(e), JobKey("t", "j"), keys.OfExecution(KindHeld, &id), keys.Ended(1, &id, keys.CharSchedule), keys.Late(1, &id, 2), keys.LeaseTimer(5, 1),
-		keys.ExecutionTimer(5, TimerRetry, &id), keys.JobTimer(5, TimerOneShot, "t", "j"), LeasedKey(7), keys.Expiry(5, keys.ExpireDead, []byte("x")),
+		keys.Ready(e), keys.Job("t", "j"), keys.OfExecution(keys.KindHeld, &id), keys.Ended(1, &id, keys.CharSchedule), keys.Late(1, &id, 2), keys.LeaseTimer(5, 1),
+		keys.ExecutionTimer(5, keys.TimerRetry, &id), keys.JobTimer(5, keys.TimerOneShot, "t", "j"), keys.Leased(7), keys.Expiry(5, keys.ExpireDead, []byte("x")),
 	} {
 		f.Add(key, []byte(nil))
 	}
 	f.Fuzz(func(t *testing.T, key, value []byte) {
-		if ref, err := DecodeReady(key); err == nil {
-			prefix := ReadyStreamPrefix(ref.Queue, ref.Priority, ref.Tenant, ref.FairnessKey)
+		if ref, err := query.DecodeReady(key); err == nil {
+			prefix := keys.ReadyStreamPrefix(ref.Queue, ref.Priority, ref.Tenant, ref.FairnessKey)
 			if !bytes.HasPrefix(key, prefix) {
 				t.Fatalf("%q is not in its stream %q", key, prefix)
 			}
 		}
-		if id, ok := keys.ParseExecution(key, KindHeld); ok && !bytes.Equal(keys.OfExecution(KindHeld, &id), key) {
+		if id, ok := keys.ParseExecution(key, keys.KindHeld); ok && !bytes.Equal(keys.OfExecution(keys.KindHeld, &id), key) {
 			t.Fatalf("%q is read as %v", key, id)
 		}
 		if ref, ok := keys.ParseEnded(key); ok && ref.Char != keys.CharLate && !bytes.Equal(keys.Ended(ref.Bucket, &ref.ID, ref.Char), key) {
 			t.Fatalf("%q is read as %v", key, ref)
 		}
-		if tenant, jobID, ok := keys.ParseJob(key, KindJob); ok && !bytes.Equal(JobKey(tenant, jobID), key) {
+		if tenant, jobID, ok := keys.ParseJob(key, keys.KindJob); ok && !bytes.Equal(keys.Job(tenant, jobID), key) {
 			t.Fatalf("%q is read as %q %q", key, tenant, jobID)
 		}
-		_, _ = DecodeTimer(key, value)
+		_, _ = rows.DecodeTimer(key, value)
 		_, _ = rows.DecodeStop(value)
 		_, _ = rows.FieldVarint(value, rows.ExecutionReadyMS)
-		if id, err := ParseExecutionID(string(key)); err == nil && id.String() != string(key) {
+		if id, err := keys.ParseExecutionID(string(key)); err == nil && id.String() != string(key) {
 			t.Fatalf("%q is read as %v", key, id)
 		}
 	})
@@ -58,7 +59,7 @@ func FuzzApply(f *testing.F) {
 		}
 		for _, c := range e.Commands {
 			// A level that no binary knows stops the node, by intent.
-			if c.RaiseLevel != nil && c.RaiseLevel.Level > MaxLevel {
+			if c.RaiseLevel != nil && c.RaiseLevel.Level > bound.MaxLevel {
 				return
 			}
 		}

@@ -5,7 +5,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
+	"github.com/carillon-scheduler/carillon/fsm/quarantine"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -24,7 +27,7 @@ func (r *recorder) permits() *storagev1.Command {
 	if r.oneIn(2) {
 		return &storagev1.Command{SetPermits: &storagev1.SetPermits{Items: []*storagev1.PermitItem{{
 			Of: n.of, Name: n.name, Era: limits.Era, Version: uint64(r.n), Concurrency: limits.Concurrency,
-			Parts: RateParts(limits.Rate), NextMs: r.now + 100,
+			Parts: permits.RateParts(limits.Rate), NextMs: r.now + 100,
 		}}}}
 	}
 	ask := &storagev1.AskItem{Of: n.of, Name: n.name, Era: limits.Era, Shards: []uint32{1, 2, 3}}
@@ -37,7 +40,7 @@ func (r *recorder) permits() *storagev1.Command {
 			PassedOver: r.oneIn(4), OwedConcurrency: r.oneIn(4), OwedParts: r.oneIn(4),
 		})
 	}
-	for _, g := range ReadGrants(r.s, n.of, n.name).Shards {
+	for _, g := range permits.ReadGrants(r.s, n.of, n.name).Shards {
 		ask.Taken = append(ask.Taken, &storagev1.PermitsTaken{
 			Shard: g.Shard, Version: g.Version, Concurrency: g.Concurrency, Parts: g.Parts, NextMs: r.now,
 		})
@@ -52,7 +55,7 @@ func (r *recorder) maintenance() *storagev1.Command {
 		r.usage = nil
 		return &storagev1.Command{CountUsage: count}
 	}
-	r.usage = UsageBefore(r.s, func() bool { return true })
+	r.usage = permits.UsageBefore(r.s, func() bool { return true })
 	if r.oneIn(3) {
 		return &storagev1.Command{Verify: &storagev1.Verify{Id: fmt.Sprint("v", r.n)}}
 	}
@@ -63,7 +66,7 @@ func (r *recorder) maintenance() *storagev1.Command {
 // audit stores a record, or another version of a recent one.
 func (r *recorder) audit() *storagev1.Command {
 	return &storagev1.Command{PutAudit: &storagev1.PutAudit{Records: []*storagev1.AuditRecord{{
-		Id: bytes.Repeat([]byte{pick[byte](r, 1, 2)}, AuditIDBytes), AtMs: r.now / bound.DayMS * bound.DayMS, Actor: "ann", Address: "192.0.2.1",
+		Id: bytes.Repeat([]byte{pick[byte](r, 1, 2)}, bound.AuditIDBytes), AtMs: r.now / bound.DayMS * bound.DayMS, Actor: "ann", Address: "192.0.2.1",
 		Category: 1, Action: "DeleteJob", Target: r.job(), Detail: "detail", Outcome: pick(r, "", "ok", "not_found"), RequestId: "r",
 		Node: "n1", Count: r.rng.Uint64N(5),
 	}}}}
@@ -78,13 +81,13 @@ func (r *recorder) split() *storagev1.Command {
 }
 
 func (r *recorder) nextSplit() *storagev1.Split {
-	return splitInto(r.m.tx.Shard, max(r.m.tx.Shard, r.m.Meta().CancelledHeir)+2, 1+r.rng.Uint32N(Slots-1))
+	return splitInto(r.m.tx.Shard, max(r.m.tx.Shard, r.m.Meta().CancelledHeir)+2, 1+r.rng.Uint32N(keys.Slots-1))
 }
 
 // releaseStep returns the next step of a release from quarantine. Cron schedules fire every minute beyond their horizons.
 func (r *recorder) releaseStep(mode storagev1.ReleaseMode, untilMS int64, limit uint32) *storagev1.Command {
 	cmd := releaseCommand(mode, untilMS, limit)
-	for _, span := range NextCronRanges(r.s, r.m.Meta().Quarantine) {
+	for _, span := range quarantine.NextCronRanges(r.s, r.m.Meta().Quarantine) {
 		n := &storagev1.CronCount{Tenant: span.Tenant, JobId: span.JobID}
 		if first, last := (span.FromMS/bound.MinuteMS+1)*bound.MinuteMS, span.ToMS/bound.MinuteMS*bound.MinuteMS; first <= last {
 			n.FirstMs, n.LastMs, n.Count = first, last, uint64((last-first)/bound.MinuteMS+1)

@@ -5,9 +5,10 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -18,7 +19,7 @@ func TestDurableStepsInRandomLogs(t *testing.T) {
 	used, played := coverage{}, 0
 	for _, seed := range seeds(t, logs) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			r := newRecorder(seed, MaxLevel)
+			r := newRecorder(seed, bound.MaxLevel)
 			r.hasJournals = true
 			r.history(t, storagev1.ReleaseMode(1+seed%3), 80)
 			used.addJournals(r.s)
@@ -34,18 +35,18 @@ func TestDurableStepsInRandomLogs(t *testing.T) {
 }
 
 func (r *recorder) deleteAndExpireAll() {
-	jobs, _ := rows.Page(r.s, []byte{KindJob}, []byte{KindJob + 1}, 1<<20)
+	jobs, _ := rows.Page(r.s, []byte{keys.KindJob}, []byte{keys.KindJob + 1}, 1<<20)
 	var deletes []*storagev1.Command
 	for _, row := range jobs {
-		tenant, jobID, _ := keys.ParseJob(row.Key, KindJob)
+		tenant, jobID, _ := keys.ParseJob(row.Key, keys.KindJob)
 		deletes = append(deletes, &storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: tenant, JobId: jobID}})
 	}
 	r.entry(deletes...)
 	for range 30 {
-		dead, _ := rows.Page(r.s, []byte{KindDead}, []byte{KindDead + 1}, 100)
+		dead, _ := rows.Page(r.s, []byte{keys.KindDead}, []byte{keys.KindDead + 1}, 100)
 		purge := &storagev1.PurgeDead{}
 		for _, row := range dead {
-			purge.ExecutionIds = append(purge.ExecutionIds, ExecutionID(rows.ExecutionAt(r.s, row.Key)))
+			purge.ExecutionIds = append(purge.ExecutionIds, keys.ExecutionID(rows.ExecutionAt(r.s, row.Key)))
 		}
 		r.entry(&storagev1.Command{PurgeDead: purge})
 		r.now += 2 * bound.DefaultDeadRetentionMS
@@ -72,21 +73,21 @@ func (r *recorder) anyExecution(kind byte) *storagev1.Execution {
 
 // durableCommand draws what a handler with durable steps does next, or else a signal, a cancellation or a requeue that forgets.
 func (r *recorder) durableCommand() *storagev1.Command {
-	kind := pick[byte](r, KindLeased, KindLeased, KindLeased, KindLeased, KindTimer, KindReady, KindDead, pick[byte](r, KindHeld, KindStep, KindEnded))
+	kind := pick[byte](r, keys.KindLeased, keys.KindLeased, keys.KindLeased, keys.KindLeased, keys.KindTimer, keys.KindReady, keys.KindDead, pick[byte](r, keys.KindHeld, keys.KindStep, keys.KindEnded))
 	e := r.anyExecution(kind)
 	if e == nil {
 		return r.claim()
 	}
-	id, journal := ExecutionID(e), ReadJournal(r.s, e)
-	_, hint, _ := Find(r.s, id)
+	id, journal := keys.ExecutionID(e), query.ReadJournal(r.s, e)
+	_, hint, _ := query.Find(r.s, id)
 	switch {
-	case kind == KindLeased && !r.oneIn(8):
+	case kind == keys.KindLeased && !r.oneIn(8):
 		return r.continueHandler(e, journal)
-	case kind == KindReady && r.oneIn(2):
+	case kind == keys.KindReady && r.oneIn(2):
 		return &storagev1.Command{Claim: &storagev1.Claim{ClaimId: fmt.Sprint("c", r.n), Worker: "w4", Picks: [][]byte{hint}}}
-	case kind == KindDead && e.Parent != nil:
-		return requeueWith(id, &storagev1.DeadLetterOrder{Detach: ReadMeta(r.s).Level >= SafeDefaultsLevel && r.oneIn(2)})
-	case kind == KindDead && len(journal) > 0:
+	case kind == keys.KindDead && e.Parent != nil:
+		return requeueWith(id, &storagev1.DeadLetterOrder{Detach: rows.ReadMeta(r.s).Level >= bound.SafeDefaultsLevel && r.oneIn(2)})
+	case kind == keys.KindDead && len(journal) > 0:
 		return requeueWith(id, &storagev1.DeadLetterOrder{Forget: []string{pick(r, journal...).Name}})
 	case r.oneIn(6):
 		return &storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: id, Hint: hint, SkipCleanup: r.oneIn(4)}}
@@ -104,13 +105,13 @@ func (r *recorder) continueHandler(e *storagev1.Execution, journal []*storagev1.
 	if len(pending) > 0 && !r.oneIn(3) {
 		return reportCommand(awaitReport(e, r.oneIn(2), pending...))
 	}
-	if ReadMeta(r.s).Level >= SafeDefaultsLevel && len(pending) > 0 && r.oneIn(3) {
+	if rows.ReadMeta(r.s).Level >= bound.SafeDefaultsLevel && len(pending) > 0 && r.oneIn(3) {
 		return reportCommand(&storagev1.Completion{
-			ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
+			ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
 			LostChildren: []uint32{pick(r, journal...).Position},
 		})
 	}
-	if ReadMeta(r.s).Level >= bound.StepOutcomeLevel && r.oneIn(3) {
+	if rows.ReadMeta(r.s).Level >= bound.StepOutcomeLevel && r.oneIn(3) {
 		return r.stepOutcome(e)
 	}
 	writes := []*storagev1.JournalWrite{

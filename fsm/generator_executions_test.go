@@ -4,11 +4,14 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/search"
+	"github.com/carillon-scheduler/carillon/fsm/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -22,18 +25,18 @@ func (r *recorder) advance() *storagev1.Command {
 		adv.Defers = adv.Limit%2 == 0
 	}
 	if r.m.Meta().Level >= bound.BypassLevel && adv.Limit%4 == 1 {
-		adv.Backlogged = [][]byte{ReadyQueuePrefix("q1")}
+		adv.Backlogged = [][]byte{keys.ReadyQueuePrefix("q1")}
 	}
 	return &storagev1.Command{Advance: adv}
 }
 
 func (r *recorder) claim() *storagev1.Command {
 	c := &storagev1.Claim{ClaimId: fmt.Sprint("c", r.n), Worker: "w2", LeaseMs: 10_000}
-	ScanReady(r.s, nil, nil, func(ref ReadyRef) bool { c.Picks = append(c.Picks, ref.Key); return len(c.Picks) < 6 })
+	query.ScanReady(r.s, nil, nil, func(ref result.ReadyRef) bool { c.Picks = append(c.Picks, ref.Key); return len(c.Picks) < 6 })
 	if r.m.Meta().Level >= bound.TimerPickLevel && r.n%2 == 0 {
 		c.Queues = []string{"q0", "q1"}
 		timers := timerKeys(r.s, func(t keys.Timer) bool {
-			return t.Kind == TimerOneShot || t.Kind == TimerRecurring || t.Kind == TimerRetry
+			return t.Kind == keys.TimerOneShot || t.Kind == keys.TimerRecurring || t.Kind == keys.TimerRetry
 		})
 		c.Picks = append(c.Picks, timers[min(len(timers), 1):min(len(timers), 4)]...) // ahead of the oldest
 	}
@@ -42,8 +45,8 @@ func (r *recorder) claim() *storagev1.Command {
 
 func (r *recorder) heartbeat() *storagev1.Command {
 	h := &storagev1.Heartbeats{}
-	ScanLeases(r.s, func(e *storagev1.Execution) bool {
-		h.Items = append(h.Items, &storagev1.Heartbeat{ExecutionId: ExecutionID(e), Fencing: e.Fencing, HasProgress: true, Progress: []byte("half")})
+	search.ScanLeases(r.s, func(e *storagev1.Execution) bool {
+		h.Items = append(h.Items, &storagev1.Heartbeat{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, HasProgress: true, Progress: []byte("half")})
 		h.Items[len(h.Items)-1].WorkerEnforcesTimeout = e.Fencing%3 == 0
 		return len(h.Items) < 3
 	})
@@ -52,15 +55,15 @@ func (r *recorder) heartbeat() *storagev1.Command {
 
 func (r *recorder) complete() *storagev1.Command {
 	c := &storagev1.Completions{}
-	ScanLeases(r.s, func(e *storagev1.Execution) bool {
+	search.ScanLeases(r.s, func(e *storagev1.Execution) bool {
 		c.Items = append(c.Items, &storagev1.Completion{
-			ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome(1 + r.rng.IntN(5)), Error: "error",
+			ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome(1 + r.rng.IntN(5)), Error: "error",
 			Result: []byte("result"), UntilMs: r.now + r.rng.Int64N(30_000), Worker: "w",
 		})
 		return len(c.Items) < 4
 	})
 	if fencing := 1 + r.rng.Uint64N(r.m.Meta().Fencing+1); r.lease[fencing] != "" {
-		_, hint, _ := Find(r.s, r.lease[fencing])
+		_, hint, _ := query.Find(r.s, r.lease[fencing])
 		c.Items = append(c.Items, &storagev1.Completion{
 			ExecutionId: r.lease[fencing], Fencing: fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED, Worker: "late", Hint: hint,
 		})
@@ -75,7 +78,7 @@ func (r *recorder) lateReport() *storagev1.Command {
 	if r.oneIn(4) {
 		return &storagev1.Command{Heartbeats: &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{ExecutionId: id, Fencing: fencing}}}}
 	}
-	_, hint, _ := Find(r.s, id)
+	_, hint, _ := query.Find(r.s, id)
 	return &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{{
 		ExecutionId: id, Fencing: fencing, Outcome: storagev1.Outcome_OUTCOME_FAILED, Error: pick(r, "error", executions.ErrorTimedOut), Hint: hint,
 	}}}}
@@ -83,12 +86,12 @@ func (r *recorder) lateReport() *storagev1.Command {
 
 func (r *recorder) retryNow() *storagev1.Command {
 	filter := selectState(r.tenant(), storagev1.ExecutionState_EXECUTION_STATE_RETRYING)
-	found, _ := ListExecutions(r.s, filter, nil, 1, 10_000)
+	found, _ := query.ListExecutions(r.s, filter, nil, 1, 10_000)
 	if len(found) == 0 {
 		return r.complete()
 	}
-	id := ExecutionID(found[0])
-	_, hint, _ := Find(r.s, id)
+	id := keys.ExecutionID(found[0])
+	_, hint, _ := query.Find(r.s, id)
 	return &storagev1.Command{RetryExecution: &storagev1.RetryExecution{ExecutionId: id, Hint: hint, IdempotencyKey: fmt.Sprint("k", r.n)}}
 }
 
@@ -96,13 +99,13 @@ func (r *recorder) remove() *storagev1.Command {
 	switch r.rng.IntN(4) {
 	case 0:
 		d := &storagev1.DeleteJob{Tenant: r.tenant(), JobId: r.job(), IdempotencyKey: []string{"", "k"}[r.rng.IntN(2)]}
-		d.Hints, _ = LiveExecutionKeys(r.s, d.Tenant, d.JobId, 5)
+		d.Hints, _ = query.LiveExecutionKeys(r.s, d.Tenant, d.JobId, 5)
 		return &storagev1.Command{DeleteJob: d}
 	case 1:
-		dead, _ := ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_DEAD), nil, 3, 1000)
+		dead, _ := query.ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_DEAD), nil, 3, 1000)
 		var ids []string
 		for _, e := range dead {
-			ids = append(ids, ExecutionID(e))
+			ids = append(ids, keys.ExecutionID(e))
 		}
 		if r.rng.IntN(2) == 0 {
 			return &storagev1.Command{PurgeDead: &storagev1.PurgeDead{ExecutionIds: ids, RequestId: []string{"", "r"}[len(ids)%2]}}
@@ -111,12 +114,12 @@ func (r *recorder) remove() *storagev1.Command {
 			ExecutionIds: ids, RequestId: []string{"", fmt.Sprint("r", r.rng.IntN(3))}[r.rng.IntN(2)], Order: r.order(),
 		}}
 	case 2:
-		found, _ := ListExecutions(r.s, &storagev1.Selection{}, nil, 20, 1000)
+		found, _ := query.ListExecutions(r.s, &storagev1.Selection{}, nil, 20, 1000)
 		if len(found) == 0 {
 			return &storagev1.Command{}
 		}
-		id := ExecutionID(found[r.rng.IntN(len(found))])
-		_, hint, _ := Find(r.s, id)
+		id := keys.ExecutionID(found[r.rng.IntN(len(found))])
+		_, hint, _ := query.Find(r.s, id)
 		return &storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: id, Hint: hint}}
 	default:
 		id := fmt.Sprint("task", r.rng.IntN(8))
@@ -144,7 +147,7 @@ func (r *recorder) order() *storagev1.DeadLetterOrder {
 func (r *recorder) backfill() *storagev1.Command {
 	tenant, jobID, id := r.tenant(), r.job(), fmt.Sprint("b", r.rng.IntN(4))
 	for range 20 {
-		if j := rows.JobAt(r.s, JobKey(tenant, jobID)); j != nil && !series.IsOneShot(j) {
+		if j := rows.JobAt(r.s, keys.Job(tenant, jobID)); j != nil && !series.IsOneShot(j) {
 			break
 		}
 		jobID = r.job()
@@ -155,7 +158,7 @@ func (r *recorder) backfill() *storagev1.Command {
 	return &storagev1.Command{StartBackfill: &storagev1.StartBackfill{
 		Tenant: tenant, JobId: jobID, Id: id, Hash: []byte{1}, FromMs: r.now - 2*bound.MinuteMS - r.rng.Int64N(5*bound.MinuteMS), ToMs: r.now - r.rng.Int64N(2*bound.MinuteMS),
 		Max: 1000, InTurn: r.rng.IntN(2) == 0, HasPriority: r.rng.IntN(2) == 0, Priority: 3,
-		ExpectedVersion: rows.JobAt(r.s, JobKey(tenant, jobID)).GetVersion(),
+		ExpectedVersion: rows.JobAt(r.s, keys.Job(tenant, jobID)).GetVersion(),
 	}}
 }
 
@@ -172,7 +175,7 @@ func (r *recorder) filterTask() *storagev1.Command {
 
 // step advances one of the tasks that have been left open.
 func (r *recorder) step() *storagev1.Command {
-	open := slices.DeleteFunc(Tasks(r.s), func(t *storagev1.Task) bool { return t.Finished })
+	open := slices.DeleteFunc(rows.Tasks(r.s), func(t *storagev1.Task) bool { return t.Finished })
 	if len(open) == 0 {
 		return r.settings()
 	}

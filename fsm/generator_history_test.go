@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/quarantine"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -14,7 +16,7 @@ import (
 // them, a restore that is released in the given mode, the deletion of a tenant, and repairs. Each stretch of traffic has about n
 // entries. It ends with durable steps.
 func (r *recorder) history(t *testing.T, mode storagev1.ReleaseMode, n int) {
-	for r.play(n); r.m.Meta().Level < MaxLevel; r.play(n) {
+	for r.play(n); r.m.Meta().Level < bound.MaxLevel; r.play(n) {
 		r.entry(raiseTo(r.m.Meta().Level + 1))
 	}
 	incidents := []func(){func() { r.restoreAndRelease(t, mode) }, r.deleteTenant, func() { r.damageAndRepair(t) }}
@@ -48,7 +50,7 @@ func (r *recorder) retryByFilter() {
 
 // requeueByFilter requeues the dead letters of a tenant that has some. A random task seldom finds one that it may requeue.
 func (r *recorder) requeueByFilter() {
-	if dead, _ := rows.Page(r.s, []byte{KindDead}, []byte{KindDead + 1}, 1); len(dead) > 0 {
+	if dead, _ := rows.Page(r.s, []byte{keys.KindDead}, []byte{keys.KindDead + 1}, 1); len(dead) > 0 {
 		filter := &storagev1.Filter{Tenant: rows.ExecutionAt(r.s, dead[0].Key).Tenant}
 		start := &storagev1.StartTask{Id: "requeue", Kind: storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD, Filter: filter}
 		r.entry(&storagev1.Command{StartTask: start})
@@ -121,7 +123,7 @@ func (r *recorder) restoreAndRelease(t *testing.T, mode storagev1.ReleaseMode) {
 	r.replaceRows(restoredRows(t, r.s, r.now))
 	r.entry(r.leader())
 	untilMS := r.now
-	for r.play(10); InQuarantine(r.s); {
+	for r.play(10); quarantine.Active(r.s); {
 		r.entry(r.releaseStep(mode, untilMS, r.rng.Uint32N(20)), r.command())
 	}
 }
@@ -139,7 +141,7 @@ func (r *recorder) deleteNamedTenant(tenant string) {
 	r.entry(&storagev1.Command{StartTask: &storagev1.StartTask{
 		Id: id, Kind: storagev1.TaskKind_TASK_KIND_DELETE_TENANT, Filter: &storagev1.Filter{Tenant: tenant},
 	}})
-	for !ReadTask(r.s, id).Finished {
+	for !rows.ReadTask(r.s, id).Finished {
 		if cmd := r.command(); cmd.GetPutTenant().GetName() != tenant {
 			r.now += r.rng.Int64N(5000)
 			r.entry(cmd, &storagev1.Command{StepTask: &storagev1.StepTask{Id: id, Limit: 1 + r.rng.Uint32N(16)}})

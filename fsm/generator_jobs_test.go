@@ -5,10 +5,11 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/series"
 	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -104,8 +105,8 @@ func (r *recorder) horizon(c *storagev1.Cron, fromMS int64) *storagev1.Horizon {
 // expand answers jobs that wait for their horizon, and others, as an evaluator would: sometimes too late, sometimes anew.
 func (r *recorder) expand() *storagev1.Command {
 	x := &storagev1.Expand{}
-	r.s.Scan([]byte{KindJob}, []byte{KindJob + 1}, func(key, value []byte) bool {
-		tenant, jobID, _ := keys.ParseJob(key, KindJob)
+	r.s.Scan([]byte{keys.KindJob}, []byte{keys.KindJob + 1}, func(key, value []byte) bool {
+		tenant, jobID, _ := keys.ParseJob(key, keys.KindJob)
 		j := &storagev1.Job{}
 		rows.MustDecode(key, value, j.UnmarshalVT)
 		if j.Schedule.GetCron() == nil || r.rng.IntN(2) == 0 && j.NextMs != 0 {
@@ -202,7 +203,7 @@ func (r *recorder) otherFields(u *storagev1.UpdateJob) {
 func (r *recorder) put() *storagev1.Command {
 	c := r.create()
 	c.KeyHash, c.Paused = 0, false
-	if v, ok := GetJob(r.s, c.Tenant, c.JobId); ok && v.Job.Template != nil && r.rng.IntN(3) > 0 {
+	if v, ok := query.GetJob(r.s, c.Tenant, c.JobId); ok && v.Job.Template != nil && r.rng.IntN(3) > 0 {
 		j := v.Job.CloneVT()
 		c.Schedule, c.Labels, c.CatchUp, c.CatchUpWindowMs = j.Schedule, j.Labels, j.CatchUp, j.CatchUpWindowMs
 		c.CatchUpPerMinute, c.PauseAfterFailures, c.Template = j.CatchUpPerMinute, j.PauseAfterFailures, j.Template

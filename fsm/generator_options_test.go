@@ -3,10 +3,13 @@ package fsm
 import (
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/filters"
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
-	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
-	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/series"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -42,7 +45,7 @@ func (r *recorder) addOptions(cmd *storagev1.Command) {
 	switch {
 	case cmd.CreateJobs != nil:
 		cmd.CreateJobs.Items[0].KeyHash = version
-		if c := cmd.CreateJobs.Items[0]; r.m.Meta().Level >= bound.ExactKeyLimitsLevel && version != 0 && !IsKeyed(c) {
+		if c := cmd.CreateJobs.Items[0]; r.m.Meta().Level >= bound.ExactKeyLimitsLevel && version != 0 && !spec.IsKeyed(c) {
 			c.AutoTag, c.TagGeneration = true, 2*(version-1)
 		}
 	case cmd.PutJob != nil:
@@ -51,8 +54,8 @@ func (r *recorder) addOptions(cmd *storagev1.Command) {
 		cmd.UpdateJob.ExpectedVersion = version
 	case cmd.DeleteJob != nil:
 		cmd.DeleteJob.ExpectedVersion, cmd.DeleteJob.Hash = version, []byte{1}
-		if r.m.Meta().Level >= SafeDefaultsLevel && version != 0 { // the job's own incarnation, or the next
-			job, _ := FindOneShot(r.s, cmd.DeleteJob.Tenant, cmd.DeleteJob.JobId)
+		if r.m.Meta().Level >= bound.SafeDefaultsLevel && version != 0 { // the job's own incarnation, or the next
+			job, _ := query.FindOneShot(r.s, cmd.DeleteJob.Tenant, cmd.DeleteJob.JobId)
 			cmd.DeleteJob.Incarnation = job.ID.Incarnation + version - 1
 		}
 	case cmd.TriggerJob != nil:
@@ -114,7 +117,7 @@ func (r *recorder) addJobFeatures(cmd *storagev1.Command) {
 		}
 		c.StrictOverlap = series.Recurs(c.Schedule) && r.oneIn(2)
 		if len(c.Labels) == 1 && r.oneIn(3) {
-			c.Labels = []*storagev1.KeyValue{{Key: MonitorLabel, Value: "1h"}, c.Labels[0]}
+			c.Labels = []*storagev1.KeyValue{{Key: rows.MonitorLabel, Value: "1h"}, c.Labels[0]}
 		}
 	}
 	for _, c := range cmd.GetCompletions().GetItems() {
@@ -133,8 +136,8 @@ func (r *recorder) addJobFeatures(cmd *storagev1.Command) {
 		c.Origin = &storagev1.Origin{RequestId: "start", TraceId: "trace", Actor: "ann"}
 		if filters.IsFilterTask(c.Kind) {
 			c.Reason = pick(r, "", "bad release")
-		} else if dead, _ := ListExecutions(r.s, selectState(c.Filter.Tenant, storagev1.ExecutionState_EXECUTION_STATE_DEAD), nil, 1, 1000); len(dead) > 0 && r.oneIn(2) {
-			c.Filter.DeadGroup = DeadGroupID(DeadReason(dead[0]), ErrorPattern(dead[0].Error))
+		} else if dead, _ := query.ListExecutions(r.s, selectState(c.Filter.Tenant, storagev1.ExecutionState_EXECUTION_STATE_DEAD), nil, 1, 1000); len(dead) > 0 && r.oneIn(2) {
+			c.Filter.DeadGroup = filters.DeadGroupID(spec.DeadReason(dead[0]), filters.ErrorPattern(dead[0].Error))
 			if r.m.Meta().Level >= bound.OrderedRequeueLevel {
 				c.Filter.SequenceKey = dead[0].Template.GetSequence().GetKey()
 			}

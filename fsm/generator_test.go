@@ -4,7 +4,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -38,7 +39,7 @@ func newRecorder(seed uint64, level uint32) *recorder {
 
 // recordLog returns a shard at MaxLevel after about n random entries.
 func recordLog(seed uint64, n int) *recorder {
-	r := newRecorder(seed, MaxLevel)
+	r := newRecorder(seed, bound.MaxLevel)
 	r.play(n)
 	return r
 }
@@ -62,7 +63,7 @@ func (r *recorder) entry(cmds ...*storagev1.Command) {
 	results, _ := r.m.Apply(r.s, uint64(len(r.log)), e)
 	for _, res := range results {
 		for _, l := range res.Leases {
-			r.lease[l.Fencing] = ExecutionID(l)
+			r.lease[l.Fencing] = keys.ExecutionID(l)
 		}
 	}
 }
@@ -143,7 +144,7 @@ func (r *recorder) command() *storagev1.Command {
 	if r.m.Meta().Level >= bound.SelectionLevel {
 		r.addSelections(cmd)
 	}
-	if r.m.Meta().Level >= SafeDefaultsLevel && !r.oneIn(4) {
+	if r.m.Meta().Level >= bound.SafeDefaultsLevel && !r.oneIn(4) {
 		addSafeDefaults(cmd)
 	}
 	r.addLogs(cmd)

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -89,7 +91,7 @@ func (r *recorder) addWorkflows(cmd *storagev1.Command) {
 	}
 	r.addRedefinition(cmd)
 	for _, c := range cmd.GetCompletions().GetItems() {
-		if id, _ := ParseExecutionID(c.ExecutionId); id.IsStep() {
+		if id, _ := keys.ParseExecutionID(c.ExecutionId); id.IsStep() {
 			c.Result = []byte(pick(r, stepResults...))
 		}
 	}
@@ -105,12 +107,12 @@ func (r *recorder) addRedefinition(cmd *storagev1.Command) {
 	}
 	if o := cmp.Or(cmd.RequeueDead.GetOrder(), cmd.StartTask.GetOrder()); o != nil {
 		o.UseCurrentDefinition, o.RepeatSteps = r.oneIn(2), pick(r, nil, nil, nil, nil, []string{"s0"})
-		if r.m.Meta().Level >= SafeDefaultsLevel {
+		if r.m.Meta().Level >= bound.SafeDefaultsLevel {
 			o.Detach, o.KeepSteps = r.oneIn(2), pick(r, nil, nil, []string{"s0"}, []string{"s0", "s1"})
 		}
 	}
 	if u := cmd.UpdateJob; u.GetTemplate() != nil && r.oneIn(4) {
-		if dead, _ := ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_DEAD), nil, 1, MaxBatch); len(dead) > 0 {
+		if dead, _ := query.ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_DEAD), nil, 1, bound.MaxBatch); len(dead) > 0 {
 			u.Tenant, u.JobId = dead[0].Tenant, dead[0].JobId
 		}
 	}
@@ -132,8 +134,8 @@ func (r *recorder) dependents(kind byte, limit int) (found []*storagev1.Executio
 // their first step.
 func (r *recorder) workOnDependents() *storagev1.Command {
 	done := &storagev1.Completions{}
-	for _, e := range r.dependents(KindLeased, 6) {
-		c := &storagev1.Completion{ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED, Worker: "w3"}
+	for _, e := range r.dependents(keys.KindLeased, 6) {
+		c := &storagev1.Completion{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED, Worker: "w3"}
 		if r.oneIn(4) {
 			c.Outcome, c.Error = pick(r, storagev1.Outcome_OUTCOME_FAILED, storagev1.Outcome_OUTCOME_FAILED_FINAL), "error"
 		}
@@ -143,33 +145,33 @@ func (r *recorder) workOnDependents() *storagev1.Command {
 		return &storagev1.Command{Completions: done}
 	}
 	claim := &storagev1.Claim{ClaimId: fmt.Sprint("c", r.n), Worker: "w3", LeaseMs: bound.MinuteMS}
-	for _, e := range r.dependents(KindReady, 6) {
-		claim.Picks = append(claim.Picks, ReadyKey(e))
+	for _, e := range r.dependents(keys.KindReady, 6) {
+		claim.Picks = append(claim.Picks, keys.Ready(e))
 	}
 	return &storagev1.Command{Claim: claim}
 }
 
 // operateOnDependent requeues, cancels, deletes, pauses or resumes a run, a step or a job in a sequence.
 func (r *recorder) operateOnDependent() *storagev1.Command {
-	kind := pick[byte](r, KindDead, KindDead, KindHeld, KindHeld, KindReady, KindLeased)
+	kind := pick[byte](r, keys.KindDead, keys.KindDead, keys.KindHeld, keys.KindHeld, keys.KindReady, keys.KindLeased)
 	found := r.dependents(kind, 1)
 	if len(found) == 0 {
 		return r.advance()
 	}
-	e, id := found[0], ExecutionID(found[0])
+	e, id := found[0], keys.ExecutionID(found[0])
 	switch choice := r.rng.IntN(5); {
 	case choice == 0:
-		hints, _ := LiveExecutionKeys(r.s, e.Tenant, e.JobId, 1+r.rng.IntN(5))
+		hints, _ := query.LiveExecutionKeys(r.s, e.Tenant, e.JobId, 1+r.rng.IntN(5))
 		return &storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: e.Tenant, JobId: e.JobId, Hints: hints}}
 	case choice == 1:
 		return &storagev1.Command{UpdateJob: &storagev1.UpdateJob{
 			Tenant: e.Tenant, JobId: e.JobId, Fields: []string{"state", "pause"}, State: storagev1.JobState_JOB_STATE_PAUSED,
 			Pause: &storagev1.Pause{UntilMs: r.now + bound.MinuteMS},
 		}}
-	case kind == KindDead:
+	case kind == keys.KindDead:
 		return &storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{id}}}
 	default:
-		_, hint, _ := Find(r.s, id)
+		_, hint, _ := query.Find(r.s, id)
 		skips := choice == 2 && r.m.Meta().Level >= bound.CleanupLevel
 		return &storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: id, Hint: hint, SkipCleanup: skips}}
 	}
@@ -178,7 +180,7 @@ func (r *recorder) operateOnDependent() *storagev1.Command {
 // fullEntry applies commands in an entry that has no capacity for wakes, which get timers instead. It fills the entry with the
 // events of stale heartbeats, and then trims those, because they would slow down every later check.
 func (r *recorder) fullEntry(cmds ...*storagev1.Command) {
-	stale := slices.Repeat([]*storagev1.Heartbeat{{ExecutionId: "t~gone~1~s~1", Fencing: 1}}, MaxBatch)
+	stale := slices.Repeat([]*storagev1.Heartbeat{{ExecutionId: "t~gone~1~s~1", Fencing: 1}}, bound.MaxBatch)
 	r.entry(append(cmds, &storagev1.Command{Heartbeats: &storagev1.Heartbeats{Items: stale}})...)
 	r.entry(&storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: 1, TrimEventsBelow: r.m.Meta().EventOffset}})
 }
@@ -197,7 +199,7 @@ func (r *recorder) driveRun() {
 		for _, done := range cmd.GetCompletions().GetItems() {
 			done.Result = []byte(pick(r, `["a","b","c"]`, `3`))
 		}
-		switch run, _ := FindOneShot(r.s, c.Tenant, c.JobId); run.Execution.GetState() {
+		switch run, _ := query.FindOneShot(r.s, c.Tenant, c.JobId); run.Execution.GetState() {
 		case storagev1.ExecutionState_EXECUTION_STATE_DEAD:
 			r.entry(&storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{run.ID.String()}}})
 		case storagev1.ExecutionState_EXECUTION_STATE_RUNNING:

@@ -11,17 +11,17 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // recordGoldenLogs writes the golden logs of MaxLevel, and fails unless they use everything that the level has.
 func recordGoldenLogs(t *testing.T) {
-	if _, err := os.Stat(goldenPath(fmt.Sprintf("level%d-repair.hash", MaxLevel))); err == nil || MaxLevel <= releasedLevel {
-		t.Fatalf("level %d is already recorded, and the logs of a released level must never change", MaxLevel)
+	if _, err := os.Stat(goldenPath(fmt.Sprintf("level%d-repair.hash", bound.MaxLevel))); err == nil || bound.MaxLevel <= releasedLevel {
+		t.Fatalf("level %d is already recorded, and the logs of a released level must never change", bound.MaxLevel)
 	}
 	logs := map[string]*recorder{"upgrade": newRecorder(1, 1), "repair": recordRepairs(t), "durable": recordDurableSteps(t)}
 	logs["stranded"] = recordStrandedJobs(t)
@@ -29,7 +29,7 @@ func recordGoldenLogs(t *testing.T) {
 	logs["upgrade"].expireEverything()
 	logs["upgrade"].seal()
 	for name, mode := range map[string]storagev1.ReleaseMode{"dead-letters": asDeadLetters, "skip": asSkip, "run": asRun} {
-		r := newRecorder(10+uint64(mode), MaxLevel)
+		r := newRecorder(10+uint64(mode), bound.MaxLevel)
 		r.history(t, mode, 200)
 		for range 4 {
 			r.restoreAndRelease(t, mode)
@@ -39,24 +39,24 @@ func recordGoldenLogs(t *testing.T) {
 	}
 	used := coverage{}
 	for name, r := range logs {
-		path, steps := goldenPath(fmt.Sprintf("level%d-%s", MaxLevel, name)), r.steps()
+		path, steps := goldenPath(fmt.Sprintf("level%d-%s", bound.MaxLevel, name)), r.steps()
 		var log bytes.Buffer
 		w := gzip.NewWriter(&log)
 		if err := errors.Join(
 			json.NewEncoder(w).Encode(steps), w.Close(), os.WriteFile(path+goldenSuffix, log.Bytes(), 0o644),
-			os.WriteFile(path+".hash", []byte(strings.Join(slices.Collect(checkpoints(steps, MaxLevel, used)), "")), 0o644),
+			os.WriteFile(path+".hash", []byte(strings.Join(slices.Collect(checkpoints(steps, bound.MaxLevel, used)), "")), 0o644),
 		); err != nil {
 			t.Fatal(err)
 		}
 	}
-	used.requireCommands(t, MaxLevel)
+	used.requireCommands(t, bound.MaxLevel)
 	used.requireValues(t, storagev1.TaskKind(0), storagev1.ReleaseMode(0), storagev1.RowAction(0))
 }
 
 // recordDurableSteps has durable steps throughout, so that journals meet every incident and finally expire.
 // The other logs have them only at their end.
 func recordDurableSteps(t *testing.T) *recorder {
-	r := newRecorder(3, MaxLevel)
+	r := newRecorder(3, bound.MaxLevel)
 	r.hasJournals = true
 	r.history(t, asDeadLetters, 200)
 	used := coverage{}
@@ -86,7 +86,7 @@ func isJournalIndex(key, _ []byte) bool {
 
 // expireEverything runs housekeeping after the longest retention, which is that of audit records.
 func (r *recorder) expireEverything() {
-	r.now += AuditKeptMS + bound.DayMS
+	r.now += bound.AuditKeptMS + bound.DayMS
 	for range 20 {
 		r.entry(&storagev1.Command{Housekeep: &storagev1.Housekeep{EventsMaxAgeMs: bound.DayMS}})
 	}
@@ -96,10 +96,10 @@ func (r *recorder) expireEverything() {
 // Some damage needs a backup, so the log continues from the healthy rows each time.
 func recordRepairs(t *testing.T) *recorder {
 	sh := newRepairShard(2, 0)
-	left := []func(*memState) bool{without(KindJob, func(key, value []byte) bool {
+	left := []func(*memState) bool{without(keys.KindJob, func(key, value []byte) bool {
 		_, j := rows.PeekJob(key, value)
 		return !series.IsOneShot(j) && j.NextMs != 0
-	}), without(KindExtended, isJournalIndex), without(KindExpiry, expiryOf(keys.ExpireJournal))}
+	}), without(keys.KindExtended, isJournalIndex), without(keys.KindExpiry, expiryOf(keys.ExpireJournal))}
 	for _, d := range derivedDamages {
 		left = append(left, d.plant)
 	}

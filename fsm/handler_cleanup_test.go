@@ -4,7 +4,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -32,7 +34,7 @@ func cleaningOrder(t *testing.T, changes ...func(*storagev1.CreateJob)) (durable
 	t.Helper()
 	r, e := chargedOrder(t, changes...)
 	r.suspendOn(e, durableWait("approved", 0))
-	r.cancelByID(ExecutionID(e))
+	r.cancelByID(keys.ExecutionID(e))
 	return r, r.leaseCleanup()
 }
 
@@ -40,7 +42,7 @@ func asOnlyStep(c *storagev1.CreateJob) { c.Template.Steps = []*storagev1.Step{{
 
 func (r durableShard) cancelWith(executionID, reason string, skipsCleanup bool) {
 	r.t.Helper()
-	_, hint, _ := Find(r.s, executionID)
+	_, hint, _ := query.Find(r.s, executionID)
 	r.must(&storagev1.Command{CancelExecution: &storagev1.CancelExecution{
 		ExecutionId: executionID, Hint: hint, Reason: reason, SkipCleanup: skipsCleanup,
 	}})
@@ -49,8 +51,8 @@ func (r durableShard) cancelWith(executionID, reason string, skipsCleanup bool) 
 // expectCancellation returns the one entry that notifies e's handler.
 func (r durableShard) expectCancellation(e *storagev1.Execution) *storagev1.JournalEntry {
 	r.t.Helper()
-	e, _, _ = Find(r.s, ExecutionID(e))
-	entries := slices.DeleteFunc(ReadJournal(r.s, e), func(entry *storagev1.JournalEntry) bool {
+	e, _, _ = query.Find(r.s, keys.ExecutionID(e))
+	entries := slices.DeleteFunc(query.ReadJournal(r.s, e), func(entry *storagev1.JournalEntry) bool {
 		return entry.Kind != storagev1.JournalKind_JOURNAL_KIND_CANCELLATION
 	})
 	if len(entries) != 1 || entries[0].DeadlineMs != e.Cleanup.GetDeadlineMs() {
@@ -71,7 +73,7 @@ func (r durableShard) leaseCleanup() *storagev1.Execution {
 // expectStopRequest sends a heartbeat.
 func (r durableShard) expectStopRequest(e *storagev1.Execution, want bool) {
 	r.t.Helper()
-	beat := &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{ExecutionId: ExecutionID(e), Fencing: e.Fencing}}}
+	beat := &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing}}}
 	if got := r.must(&storagev1.Command{Heartbeats: beat}).Items[0].CancelRequested; got != want {
 		r.t.Fatalf("the worker is asked to stop: %t, want %t", got, want)
 	}
@@ -95,10 +97,10 @@ func TestACancelledExecutionResumesToCleanUpAndEndsAsCancelled(t *testing.T) {
 			t.Run(name+"/"+outcome, func(t *testing.T) {
 				r, e := chargedOrder(t)
 				leave(r, e)
-				r.cancelWith(ExecutionID(e), "fraud", false)
+				r.cancelWith(keys.ExecutionID(e), "fraud", false)
 				deadlineMS := r.now + cleanupTimeoutMS
 				r.now += 1000
-				r.cancelWith(ExecutionID(e), "again", false)
+				r.cancelWith(keys.ExecutionID(e), "again", false)
 				r.setJobState("order", storagev1.JobState_JOB_STATE_ACTIVE)
 				e = r.leaseCleanup()
 				entry := r.expectCancellation(e)
@@ -112,7 +114,7 @@ func TestACancelledExecutionResumesToCleanUpAndEndsAsCancelled(t *testing.T) {
 				e = r.leaseCleanup()
 				r.write(e, durableRun("refund", ""), "done")
 				r.report(e, outcome, 0)
-				r.expectEnd(ExecutionID(e), "cancelled", "fraud")
+				r.expectEnd(keys.ExecutionID(e), "cancelled", "fraud")
 				r.expectNothingOutlivesRetention()
 			})
 		}
@@ -127,32 +129,32 @@ func TestACleanupEndsAtItsDeadlineInEveryState(t *testing.T) {
 				r, e = cleaningOrder(t)
 			}
 			leave(r, e)
-			r.cancelByID(ExecutionID(e))
+			r.cancelByID(keys.ExecutionID(e))
 			r.fireAfter(cleanupTimeoutMS-1, 0)
-			if found, _, _ := Find(r.s, ExecutionID(e)); found.FinishedMs != 0 {
+			if found, _, _ := query.Find(r.s, keys.ExecutionID(e)); found.FinishedMs != 0 {
 				t.Fatalf("%s: it ended early", name)
 			}
 			r.fireAfter(1, 0)
-			r.expectEnd(ExecutionID(e), "cancelled", unfinishedCleanup)
+			r.expectEnd(keys.ExecutionID(e), "cancelled", unfinishedCleanup)
 		}
 	}
 }
 
 func TestAWorkerIsAskedToStopOnlyAtTheCleanupDeadline(t *testing.T) {
 	r, e := chargedOrder(t)
-	r.cancelWith(ExecutionID(e), "fraud", false)
+	r.cancelWith(keys.ExecutionID(e), "fraud", false)
 	r.now += cleanupTimeoutMS - 1
 	r.expectStopRequest(e, false)
 	r.now++
 	r.expectStopRequest(e, true)
 	r.report(e, "failed", 0)
-	r.expectEnd(ExecutionID(e), "cancelled", "fraud; "+unfinishedCleanup)
+	r.expectEnd(keys.ExecutionID(e), "cancelled", "fraud; "+unfinishedCleanup)
 }
 
 func TestAWaitThatCrossesTheCancellationDoesNotSuspend(t *testing.T) {
 	r, e := chargedOrder(t)
 	r.write(e, durableWait("approved", 0), "pending")
-	r.cancelByID(ExecutionID(e))
+	r.cancelByID(keys.ExecutionID(e))
 	r.await(e, "ready", "approved")
 	r.suspendOn(r.leaseCleanup(), durableWait("refunded", 0))
 }
@@ -169,17 +171,17 @@ func TestACleanupIsRetriedBeyondTheRetryPolicy(t *testing.T) {
 	}
 	r.report(e, "failed", bound.DayMS)
 	r.fireAfter(cleanupTimeoutMS, 0)
-	r.expectEnd(ExecutionID(e), "cancelled", unfinishedCleanup)
+	r.expectEnd(keys.ExecutionID(e), "cancelled", unfinishedCleanup)
 }
 
 func TestACleanupSurvivesLostLeasesUntilItIsPoisoned(t *testing.T) {
 	r, e := startOrder(t, func(c *storagev1.CreateJob) { c.Template.CleanupTimeoutMs, c.Template.Retry.MaxLost = bound.DayMS, 2 })
 	r.write(e, durableRun("charge", ""), "done")
-	r.cancelByID(ExecutionID(e))
+	r.cancelByID(keys.ExecutionID(e))
 	r.now += bound.HourMS
 	r.leaseCleanup()
 	r.fireAfter(bound.HourMS, 0)
-	r.expectEnd(ExecutionID(e), "cancelled", unfinishedCleanup)
+	r.expectEnd(keys.ExecutionID(e), "cancelled", unfinishedCleanup)
 }
 
 func TestSkippingOrDeletingStopsACleanup(t *testing.T) {
@@ -189,7 +191,7 @@ func TestSkippingOrDeletingStopsACleanup(t *testing.T) {
 		"filter": func(r durableShard, _ string) { r.deleteAllJobs() },
 		"tenant": func(r durableShard, _ string) { r.wipeTenant() },
 		"delete": func(r durableShard, _ string) {
-			hints, _ := LiveExecutionKeys(r.s, "t", "order", 10)
+			hints, _ := query.LiveExecutionKeys(r.s, "t", "order", 10)
 			r.must(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "t", JobId: "order", Hints: hints}})
 		},
 	} {
@@ -197,14 +199,14 @@ func TestSkippingOrDeletingStopsACleanup(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				r, e := begin(t)
 				r.suspendOn(e, durableWait("other", 0))
-				stop(r, ExecutionID(e))
+				stop(r, keys.ExecutionID(e))
 				r.expectLeases()
 				if meta := r.m.Meta(); meta.Retrying+meta.Ready != 0 {
 					t.Error("the execution is still pending")
 				}
 
 				r, e = begin(t)
-				stop(r, ExecutionID(e))
+				stop(r, keys.ExecutionID(e))
 				r.expectStopRequest(e, true)
 			})
 		}
@@ -220,17 +222,17 @@ func TestAnExecutionWithNothingToUndoIsCancelledAtOnce(t *testing.T) {
 
 	r, e := startOrder(t, withCleanupTimeout)
 	r.report(e, "snoozed", bound.DayMS)
-	r.cancelByID(ExecutionID(e))
-	r.expectEnd(ExecutionID(e), "cancelled", "")
+	r.cancelByID(keys.ExecutionID(e))
+	r.expectEnd(keys.ExecutionID(e), "cancelled", "")
 
 	r, e = startOrder(t, func(c *storagev1.CreateJob) { withCleanupTimeout(c); asOnlyStep(c) })
-	r.cancelByID(RunID(e))
+	r.cancelByID(query.RunID(e))
 	r.expectStopRequest(e, true)
 }
 
 func TestAHandlerCanUndoAFirstStepThatWasRunningWhenItWasCancelled(t *testing.T) {
 	r, e := startOrder(t, withCleanupTimeout)
-	r.cancelByID(ExecutionID(e))
+	r.cancelByID(keys.ExecutionID(e))
 	r.expectStopRequest(e, false)
 	r.write(e, durableRun("charge", "paid"), "done")
 	r.report(e, "failed", 0)
@@ -241,11 +243,11 @@ func TestACleanupThatHasRecordedNothingGetsOnlyThePolicysAttempts(t *testing.T) 
 	r, e := startOrder(t, func(c *storagev1.CreateJob) {
 		c.Template.CleanupTimeoutMs, c.Template.Retry = bound.DayMS, &storagev1.RetryPolicy{MaxAttempts: 2}
 	})
-	r.cancelByID(ExecutionID(e))
+	r.cancelByID(keys.ExecutionID(e))
 	r.now += bound.HourMS // the worker has crashed between the effect of the first step and its recording
 	e = r.leaseCleanup()
 	r.report(e, "failed", 0)
-	r.expectEnd(ExecutionID(e), "cancelled", unfinishedCleanup)
+	r.expectEnd(keys.ExecutionID(e), "cancelled", unfinishedCleanup)
 }
 
 func TestTheCancellationAndItsInterruptionFitIntoAFullJournal(t *testing.T) {
@@ -253,7 +255,7 @@ func TestTheCancellationAndItsInterruptionFitIntoAFullJournal(t *testing.T) {
 	for names := range slices.Chunk(entryNames("step", bound.MaxJournalEntries), bound.MaxBatch) {
 		r.writeEach(e, names, func(name string) *storagev1.JournalWrite { return durableRun(name, "") })
 	}
-	r.cancelByID(ExecutionID(e))
+	r.cancelByID(keys.ExecutionID(e))
 	r.write(e, &storagev1.JournalWrite{Interrupted: entryNames("call", bound.MaxJournalEntries)}, "done")
 	if entry := r.expectCancellation(e); len(entry.Interrupted) != bound.MaxJournalEntries || entry.FinishOrder != entry.Position+1 {
 		t.Errorf("the entry is %.200v", entry)
@@ -262,7 +264,7 @@ func TestTheCancellationAndItsInterruptionFitIntoAFullJournal(t *testing.T) {
 
 func TestAChildThatIsStartedBeforeTheHandlerLearnsOfItsCancellationIsCancelled(t *testing.T) {
 	r, e := chargedOrder(t)
-	r.cancelByID(ExecutionID(e))
+	r.cancelByID(keys.ExecutionID(e))
 	r.write(e, durableChild("ship"), "pending")
 	r.write(e, &storagev1.JournalWrite{Interrupted: []string{"ship"}}, "done")
 	r.write(e, durableChild("refund"), "pending")
@@ -275,7 +277,7 @@ func TestACleanupOfAnInterruptedFirstStepIsRetriedBeyondThePolicy(t *testing.T) 
 	r, e := startOrder(t, func(c *storagev1.CreateJob) {
 		c.Template.CleanupTimeoutMs, c.Template.Retry = bound.DayMS, &storagev1.RetryPolicy{MaxAttempts: 1}
 	})
-	r.cancelByID(ExecutionID(e))
+	r.cancelByID(keys.ExecutionID(e))
 	r.write(e, &storagev1.JournalWrite{Interrupted: []string{"charge"}}, "done")
 	r.report(e, "failed", 0)
 	r.now += bound.HourMS
@@ -299,9 +301,9 @@ func TestABulkCancelCountsACleanupOnceAndLetsItRun(t *testing.T) {
 	r.must(&storagev1.Command{StartTask: &storagev1.StartTask{
 		Id: "c", Kind: storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS, Filter: &storagev1.Filter{Tenant: "t"}, Reason: "fraud",
 	}})
-	r.signal(ExecutionID(e), "approved", "")
+	r.signal(keys.ExecutionID(e), "approved", "")
 	r.succeedWith(r.leaseCleanup(), "")
-	r.expectEnd(ExecutionID(e), "cancelled", "fraud")
+	r.expectEnd(keys.ExecutionID(e), "cancelled", "fraud")
 }
 
 func TestACancelStopsPendingChildrenButNotThoseOfTheCleanup(t *testing.T) {
@@ -313,7 +315,7 @@ func TestACancelStopsPendingChildrenButNotThoseOfTheCleanup(t *testing.T) {
 	r.suspendOn(children["careful"], durableWait("approved", 0))
 	r.write(e, durableChild("waiting"), "pending")
 
-	r.cancelByID(ExecutionID(e))
+	r.cancelByID(keys.ExecutionID(e))
 	r.write(e, durableChild("waiting"), "cancelled its parent was cancelled")
 	r.expectStopRequest(children["running"], true)
 	r.succeedWith(r.leaseCleanup(), "")
@@ -336,7 +338,7 @@ func TestALeasedChildCleansUpWhenItsParentHasEnded(t *testing.T) {
 	r.succeedWithout(parent, entry.Position)
 	r.await(child, "ready", "approved")
 	r.succeedWith(r.leaseCleanup(), "")
-	r.expectEnd(ExecutionID(child), "cancelled", "its parent has ended")
+	r.expectEnd(keys.ExecutionID(child), "cancelled", "its parent has ended")
 }
 
 func TestTheNextOccurrenceWaitsForTheCleanupOfTheOneItReplaces(t *testing.T) {
@@ -348,7 +350,7 @@ func TestTheNextOccurrenceWaitsForTheCleanupOfTheOneItReplaces(t *testing.T) {
 	r.suspendOn(r.leaseCleanup(), durableWait("refunded", 0))
 	r.now += bound.MinuteMS
 	r.expectLeases()
-	r.signal(ExecutionID(e), "refunded", "")
+	r.signal(keys.ExecutionID(e), "refunded", "")
 	r.succeedWith(r.leaseCleanup(), "")
 	if next := r.leaseOnly(); next.NominalMs != e.NominalMs+2*bound.MinuteMS || next.Cleanup != nil {
 		t.Errorf("the next lease is %v", next)
@@ -361,16 +363,16 @@ func TestARunWaitsForTheCleanupOfItsStepsUnlessThatIsSkipped(t *testing.T) {
 			c.Template.Steps = []*storagev1.Step{{Name: "work"}, {Name: "unlock", After: []string{"work"}, When: whenCleanup}}
 		})
 		r.suspendOn(step, durableWait("approved", 0))
-		r.cancelByID(RunID(step))
+		r.cancelByID(query.RunID(step))
 		r.suspendOn(r.leaseCleanup(), durableWait("refunded", 0))
 		if skips {
-			r.cancelWith(RunID(step), "", true)
-			r.expectEnd(ExecutionID(step), "cancelled", unfinishedCleanup)
+			r.cancelWith(query.RunID(step), "", true)
+			r.expectEnd(keys.ExecutionID(step), "cancelled", unfinishedCleanup)
 		} else {
-			r.signal(ExecutionID(step), "refunded", "")
+			r.signal(keys.ExecutionID(step), "refunded", "")
 			r.runInOrder("work", "unlock")
 		}
-		r.expectState(RunID(step), "cancelled")
+		r.expectState(query.RunID(step), "cancelled")
 	}
 }
 
@@ -379,13 +381,13 @@ func TestARequeueDoesNotContinueAStepThatHasCleanedUp(t *testing.T) {
 	r.suspendOn(step, durableWait("approved", 0))
 	r.now += bound.HourMS
 	r.succeedWith(r.leaseCleanup(), "")
-	r.expectEnd(ExecutionID(step), "cancelled", "the run timed out")
+	r.expectEnd(keys.ExecutionID(step), "cancelled", "the run timed out")
 
-	r.requeueByID(RunID(step))
+	r.requeueByID(query.RunID(step))
 	r.expectLeases()
-	r.expectEnd(RunID(step), "dead", "step only failed: cancelled: "+
+	r.expectEnd(query.RunID(step), "dead", "step only failed: cancelled: "+
 		"its handler has begun to clean up after a cancellation, so it cannot continue; repeat the step with repeat_steps (--repeat-step)")
-	r.must(requeueWith(RunID(step), &storagev1.DeadLetterOrder{RepeatSteps: []string{"only"}}))
+	r.must(requeueWith(query.RunID(step), &storagev1.DeadLetterOrder{RepeatSteps: []string{"only"}}))
 	r.write(r.leaseOnly(), durableRun("charge", "again"), "done")
 }
 
@@ -397,7 +399,7 @@ func TestARestoredCleanupContinuesOnlyIfWorkRuns(t *testing.T) {
 		if mode == asRun {
 			r.leaseCleanup()
 		} else {
-			r.expectEnd(ExecutionID(e), "cancelled", unfinishedCleanup)
+			r.expectEnd(keys.ExecutionID(e), "cancelled", unfinishedCleanup)
 		}
 	}
 }
@@ -406,10 +408,10 @@ func TestUndeleteDoesNotReviveAnExecutionThatWasCancelledFirst(t *testing.T) {
 	r, e := chargedOrder(t)
 	r.suspendOn(e, durableWait("approved", 0))
 	parts := r.backUp()
-	r.cancelByID(ExecutionID(e))
+	r.cancelByID(keys.ExecutionID(e))
 	r.deleteAllJobs()
 	r.undelete("RESTORED", parts...)
-	r.expectEnd(ExecutionID(e), "cancelled", unfinishedCleanup)
+	r.expectEnd(keys.ExecutionID(e), "cancelled", unfinishedCleanup)
 }
 
 func TestACleanupTimeoutNeedsItsLevel(t *testing.T) {

@@ -3,7 +3,8 @@ package fsm
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -22,7 +23,7 @@ func TestLimitedQueueRunsAfterARescue(t *testing.T) {
 			sh.fill(3)
 		}
 		movePermitTo := func(i int) {
-			c.nowMS += 2 * SliceMS
+			c.nowMS += 2 * permits.SliceMS
 			c.agree(c.shards[i])
 		}
 		movePermitTo(0)

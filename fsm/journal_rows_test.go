@@ -7,10 +7,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/check"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/quarantine"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -26,7 +28,7 @@ func newPurchase(t *testing.T, change func(*storagev1.CreateJob)) purchase {
 	r := newOrderingShard(t)
 	r.createJob("order", &storagev1.Schedule{}, change)
 	lease := r.leaseAll()[0]
-	p := purchase{r, ExecutionID(lease), lease}
+	p := purchase{r, keys.ExecutionID(lease), lease}
 	p.runStep("charge", 10)
 	return p
 }
@@ -64,7 +66,7 @@ func (p purchase) awaitShipment() (childJobID string) {
 }
 
 func (p purchase) approval() *storagev1.Command {
-	_, key, _ := Find(p.s, p.id)
+	_, key, _ := query.Find(p.s, p.id)
 	return &storagev1.Command{Signal: &storagev1.Signal{ExecutionId: p.id, Hint: key, Name: "approved"}}
 }
 
@@ -72,11 +74,11 @@ func (p purchase) approval() *storagev1.Command {
 func (p purchase) expectReplay(want string) *storagev1.Execution {
 	p.t.Helper()
 	leases := p.leaseAll()
-	if len(leases) != 1 || ExecutionID(leases[0]) != p.id {
+	if len(leases) != 1 || keys.ExecutionID(leases[0]) != p.id {
 		p.t.Fatalf("leased %v, want %s", leases, p.id)
 	}
 	var got []string
-	for _, entry := range ReadJournal(p.s, leases[0]) {
+	for _, entry := range query.ReadJournal(p.s, leases[0]) {
 		got = append(got, strings.TrimSuffix(entry.Name+":"+strings.TrimPrefix(entry.State.String(), "JOURNAL_STATE_"), ":DONE"))
 	}
 	if strings.Join(got, " ") != want {
@@ -91,25 +93,25 @@ func TestSuspendedExecutionsAreNeitherRetriesNorDemand(t *testing.T) {
 	p := newPurchase(t, nil).awaitApproval()
 	p.createJob("flaky", &storagev1.Schedule{}, func(c *storagev1.CreateJob) { c.Template.Queue, c.Template.Retry.MaxAttempts = "other", 2 })
 	p.report(p.expectLeases("flaky")[0], "failed", bound.HourMS)
-	for counted, queue := range map[CountedState]string{CountedSuspended: "q", CountedRetrying: "other"} {
-		got := CountByQueue(p.s, p.m.Meta(), counted, CountLimits{Executions: 10, Bytes: 1 << 20, Queues: 10})
+	for counted, queue := range map[query.CountedState]string{query.CountedSuspended: "q", query.CountedRetrying: "other"} {
+		got := query.CountByQueue(p.s, p.m.Meta(), counted, query.CountLimits{Executions: 10, Bytes: 1 << 20, Queues: 10})
 		if got.More || len(got.ByQueue) != 1 || got.ByQueue[queue] != 1 {
 			t.Errorf("state %d: counted %+v", counted, got)
 		}
-		found, _ := ListExecutions(p.s, &storagev1.Selection{Suspended: new(counted == CountedSuspended)}, nil, 10, 100)
+		found, _ := query.ListExecutions(p.s, &storagev1.Selection{Suspended: new(counted == query.CountedSuspended)}, nil, 10, 100)
 		if len(found) != 1 || found[0].Template.Queue != queue {
 			t.Errorf("state %d: listed %v", counted, found)
 		}
 	}
-	if runs, _ := ListUpcoming(p.s, UpcomingFilter{Tenant: "t"}, nil, 10, 100); len(runs) != 1 || runs[0].JobID != "flaky" {
+	if runs, _ := query.ListUpcoming(p.s, query.UpcomingFilter{Tenant: "t"}, nil, 10, 100); len(runs) != 1 || runs[0].JobID != "flaky" {
 		t.Errorf("the upcoming runs are %v", runs)
 	}
-	failures := ScanFailures(p.s, FailureQuery{Tenant: "t", Before: EventPosition{AtMS: p.now + 1}, MaxEvents: 10, MaxBytes: 1 << 20}).Events
+	failures := query.ScanFailures(p.s, query.FailureQuery{Tenant: "t", Before: query.EventPosition{AtMS: p.now + 1}, MaxEvents: 10, MaxBytes: 1 << 20}).Events
 	if len(failures) != 1 || failures[0].ID.JobID != "flaky" {
 		t.Errorf("the failures are %v", failures)
 	}
 	for afterMS, want := range map[int64]int{bound.DayMS - 1: 0, bound.DayMS: 1} {
-		if demand, _ := CountDemand(p.s, "q", p.now+afterMS, 100, 10); demand["q"].Startable() != want {
+		if demand, _ := query.CountDemand(p.s, "q", p.now+afterMS, 100, 10); demand["q"].Startable() != want {
 			t.Errorf("after %d ms, the demand is %d", afterMS, demand["q"].Startable())
 		}
 	}
@@ -128,12 +130,12 @@ func TestJournalRowsCountAsStoredBytes(t *testing.T) {
 
 func TestRepairDerivesTheIndexOfAJournal(t *testing.T) {
 	for name, plant := range map[string]func(*memState) bool{
-		"lost": without(KindExtended, anyRow),
+		"lost": without(keys.KindExtended, anyRow),
 		"unreadable": func(s *memState) bool {
-			return firstRow(s, KindExtended, func(key, _ []byte) bool { return added(key, []byte{0xFF})(s) })
+			return firstRow(s, keys.KindExtended, func(key, _ []byte) bool { return added(key, []byte{0xFF})(s) })
 		},
-		"miscounted": changed(KindExtended, func(index *storagev1.JournalIndex) bool { index.Entries--; return true }),
-		"forgetful":  changed(KindExtended, func(index *storagev1.JournalIndex) bool { index.Awaited = nil; return true }),
+		"miscounted": changed(keys.KindExtended, func(index *storagev1.JournalIndex) bool { index.Entries--; return true }),
+		"forgetful":  changed(keys.KindExtended, func(index *storagev1.JournalIndex) bool { index.Awaited = nil; return true }),
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newPurchase(t, nil)
@@ -159,7 +161,7 @@ func TestALostJournalEntryIsALossThatNoRepairHides(t *testing.T) {
 			t.Fatalf("without %q, the losses are %v", lost, d.Losses)
 		}
 		sh.resolve(t)
-		p.expectNoRowsAfter(10*bound.DayMS, KindExtended)
+		p.expectNoRowsAfter(10*bound.DayMS, keys.KindExtended)
 	}
 }
 
@@ -171,7 +173,7 @@ func TestNoParentHangsAndNoJournalLeaksAfterAnyRowIsLost(t *testing.T) {
 		return p
 	}
 	for i, key := range start(t).s.keys {
-		if !slices.Contains([]byte{KindExtended, KindReady, KindTimer, KindRetrying}, key[0]) {
+		if !slices.Contains([]byte{keys.KindExtended, keys.KindReady, keys.KindTimer, keys.KindRetrying}, key[0]) {
 			continue
 		}
 		for _, how := range []string{"lost", "unreadable"} {
@@ -181,14 +183,14 @@ func TestNoParentHangsAndNoJournalLeaksAfterAnyRowIsLost(t *testing.T) {
 					p.s.Set([]byte(key), []byte{0xFF})
 				}
 				found := 0
-				if check.Within(p.s, 1, func(Violation) { found++ }); found != len(violationsOf(p.s)) {
+				if check.Within(p.s, 1, func(check.Violation) { found++ }); found != len(violationsOf(p.s)) {
 					t.Errorf("with little memory, the check finds %d of %v", found, violationsOf(p.s))
 				}
 				repairShard{p.recorder}.resolve(t)
 				for leases := p.leaseAll(); len(leases) > 0; leases = p.leaseAll() {
 					p.must(completeAll(leases, storagev1.Outcome_OUTCOME_SUCCEEDED))
 				}
-				p.expectNoRowsAfter(100*bound.DayMS, KindExtended, KindRetrying, KindReady)
+				p.expectNoRowsAfter(100*bound.DayMS, keys.KindExtended, keys.KindRetrying, keys.KindReady)
 			})
 		}
 	}
@@ -205,25 +207,25 @@ func TestRepairRestoresAMissedSignalAndTheExpiryOfAJournal(t *testing.T) {
 	sh := repairShard{p.recorder}
 	sh.repair(t)
 	p.succeedWith(p.expectReplay(approvedPurchase), "")
-	without(KindExpiry, expiryOf(keys.ExpireJournal))(p.s)
+	without(keys.KindExpiry, expiryOf(keys.ExpireJournal))(p.s)
 	sh.repair(t)
-	p.expectNoRowsAfter(10*bound.DayMS, KindExtended)
+	p.expectNoRowsAfter(10*bound.DayMS, keys.KindExtended)
 }
 
 func TestALeaseThatOutlivesItsTenantCannotBeginAPartialJournal(t *testing.T) {
 	p := newPurchase(t, nil)
 	p.wipeTenant()
 	p.expectRefusal(p.writeCommand(&storagev1.JournalWrite{Name: "next", Kind: storagev1.JournalKind_JOURNAL_KIND_RUN}), "the lease has ended")
-	p.expectRows(KindExtended, 0)
+	p.expectRows(keys.KindExtended, 0)
 }
 
 func TestALeaseThatOutlivesItsTenantAcceptsNoSignal(t *testing.T) {
 	r := newOrderingShard(t)
 	r.createJob("order", &storagev1.Schedule{}, nil)
-	id := ExecutionID(r.leaseAll()[0])
+	id := keys.ExecutionID(r.leaseAll()[0])
 	r.wipeTenant()
 	r.expectRefusal(hintedSignal(r.s, id, "approved", ""), "job was deleted")
-	r.expectRows(KindExtended, 0)
+	r.expectRows(keys.KindExtended, 0)
 }
 
 func TestADeadLetterOfADeletedJobAcceptsNoSignal(t *testing.T) {
@@ -243,7 +245,7 @@ func TestASplitFollowsASuspensionThatEndsDuringTheCopy(t *testing.T) {
 	c.verify(t, p.s)
 	p.m.Apply(c.mirror(p.s), uint64(len(p.log)+1), &storagev1.Entry{Term: p.term, StampMs: p.now, Commands: []*storagev1.Command{p.approval()}})
 	c.verify(t, p.s)
-	if !firstRow(c.other, KindExtended, func(key, _ []byte) bool { return bytes.HasSuffix(key, []byte("approved")) }) {
+	if !firstRow(c.other, keys.KindExtended, func(key, _ []byte) bool { return bytes.HasSuffix(key, []byte("approved")) }) {
 		t.Error("the job's new shard lacks the signal")
 	}
 	if stored := (&storagev1.SplitCopy{}); stored.UnmarshalVT(c.copy.Encode()) != nil || len(stored.Gauges) != 11 {
@@ -269,8 +271,8 @@ func TestAReleaseLeavesAnExecutionSuspendedUntilItsDeadline(t *testing.T) {
 	for mode, overdue := range map[storagev1.ReleaseMode]string{asDeadLetters: "dead", asSkip: "skipped", asRun: "retrying"} {
 		p := newPurchase(t, nil).awaitApproval()
 		p.restore(bound.HourMS)
-		preview := ReleasePreview{UntilMS: p.now, MaxRows: 100, MaxQueues: 10}
-		if preview.Add(p.s); preview.Suspended != 1 || preview.Total != (DueWork{}) {
+		preview := quarantine.ReleasePreview{UntilMS: p.now, MaxRows: 100, MaxQueues: 10}
+		if preview.Add(p.s); preview.Suspended != 1 || preview.Total != (quarantine.DueWork{}) {
 			t.Errorf("the preview is %+v", preview)
 		}
 		p.release(mode, p.now, 1)

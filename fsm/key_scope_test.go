@@ -4,7 +4,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -23,7 +25,7 @@ func (r durableShard) scopesOfDescendants(e *storagev1.Execution) (scopes []stri
 	r.must(writesUnder(e, scopedChild("ship"), flow))
 	for _, child := range r.leaseAll() {
 		r.write(child, scopedChild("mail"), "pending")
-		scopes = append(scopes, KeyScope(child), KeyScope(r.leaseOnly()))
+		scopes = append(scopes, rows.KeyScope(child), rows.KeyScope(r.leaseOnly()))
 	}
 	slices.Sort(scopes)
 	if len(slices.Compact(slices.Clone(scopes))) != 6 || scopes[0] == "" {
@@ -56,10 +58,10 @@ func TestAChildThatStartsAgainAfterAnUndeleteHasTheSameKeyScope(t *testing.T) {
 		r.suspendOn(r.leaseOnly(), scopedChild("ship"))
 		child := r.leaseOnly()
 		r.report(child, "snoozed", bound.DayMS)
-		if scopes = append(scopes, KeyScope(child)); len(scopes) == 1 {
+		if scopes = append(scopes, rows.KeyScope(child)); len(scopes) == 1 {
 			r.wipeTenant()
 			r.undelete("RESTORED", parts...)
-			r.requeueByID(ExecutionID(e))
+			r.requeueByID(keys.ExecutionID(e))
 		}
 	}
 	if scopes[0] != scopes[1] || scopes[0] == "" {
@@ -73,9 +75,9 @@ func TestAForgottenChildGetsANewKeyScopeAndOneThatDidNotAskGetsNone(t *testing.T
 	children := r.leaseChildren()
 	r.report(children["ship"], "final", 0)
 	r.report(e, "final", 0)
-	r.must(requeueWith(ExecutionID(e), &storagev1.DeadLetterOrder{Forget: []string{"ship"}}))
+	r.must(requeueWith(keys.ExecutionID(e), &storagev1.DeadLetterOrder{Forget: []string{"ship"}}))
 	r.write(r.leaseOnly(), scopedChild("ship"), "pending")
-	if again := r.leaseOnly(); KeyScope(again) == KeyScope(children["ship"]) || KeyScope(children["plain"])+KeyScope(e) != "" {
+	if again := r.leaseOnly(); rows.KeyScope(again) == rows.KeyScope(children["ship"]) || rows.KeyScope(children["plain"])+rows.KeyScope(e) != "" {
 		t.Errorf("the leases are %v and %v", children, again)
 	}
 }

@@ -4,11 +4,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-func (r restoredShard) createUnique() Item {
+func (r restoredShard) createUnique() result.Item {
 	cmd := uniqueCreates(1)
 	cmd.CreateJobs.Items[0].IdempotencyKey = ""
 	return r.must(cmd).Items[0]
@@ -23,7 +25,7 @@ func (r restoredShard) runUnique(outcome string) *storagev1.Execution {
 }
 
 func requeueCommand(e *storagev1.Execution) *storagev1.Command {
-	return &storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{ExecutionID(e)}}}
+	return &storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{keys.ExecutionID(e)}}}
 }
 
 func TestRequeueIsRefusedWhileAnotherJobHasTheUniqueKey(t *testing.T) {
@@ -32,7 +34,7 @@ func TestRequeueIsRefusedWhileAnotherJobHasTheUniqueKey(t *testing.T) {
 	r.restore(bound.HourMS)
 	r.release(asDeadLetters, r.now, 10)
 	requeue, holder := requeueCommand(r.restoredDeadLetters()[0]), r.createUnique()
-	if got := r.do(requeue).Items[0].Refusal; codeOf(got) != FailedPrecondition || !strings.Contains(got.Message, holder.JobID) {
+	if got := r.do(requeue).Items[0].Refusal; codeOf(got) != result.FailedPrecondition || !strings.Contains(got.Message, holder.JobID) {
 		t.Fatalf("the refusal is %+v", got)
 	}
 	r.report(r.fireAfter(1000, 1)[0], "succeeded", 0)
@@ -63,10 +65,10 @@ func TestRequeuedJobHoldsItsUniqueKeyUntilItFinishes(t *testing.T) {
 		}
 		nextDay()
 	}
-	r.report(r.must(&storagev1.Command{Claim: &storagev1.Claim{ClaimId: "c", Picks: [][]byte{ReadyKey(older)}}}).Leases[0], "succeeded", 0)
+	r.report(r.must(&storagev1.Command{Claim: &storagev1.Claim{ClaimId: "c", Picks: [][]byte{keys.Ready(older)}}}).Leases[0], "succeeded", 0)
 	if got := r.createUnique(); got.Create != storagev1.CreateOutcome_CREATE_OUTCOME_CREATED {
 		t.Errorf("after the job has finished, a create returns %+v", got)
 	}
 	nextDay()
-	r.expectRows(KindIdempotency, 0)
+	r.expectRows(keys.KindIdempotency, 0)
 }

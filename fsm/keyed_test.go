@@ -4,11 +4,13 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/search"
-	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/search"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	"github.com/carillon-scheduler/carillon/internal/api/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -44,17 +46,17 @@ func TestLevel1IgnoresUniqueKeys(t *testing.T) {
 }
 
 func TestKeyedCreatesPerCommandAreBounded(t *testing.T) {
-	s := newAuditShard(t, MaxLevel)
-	if r := s.do(uniqueCreates(MaxKeyedBatch + 1)); r.Refusal == nil {
+	s := newAuditShard(t, bound.MaxLevel)
+	if r := s.do(uniqueCreates(bound.MaxKeyedBatch + 1)); r.Refusal == nil {
 		t.Error("a command above the limit was applied")
 	}
-	if r := s.do(uniqueCreates(MaxKeyedBatch)); r.Refusal != nil || s.m.Meta().Jobs != 1 {
+	if r := s.do(uniqueCreates(bound.MaxKeyedBatch)); r.Refusal != nil || s.m.Meta().Jobs != 1 {
 		t.Errorf("at the limit: refusal %v, %d jobs", r.Refusal, s.m.Meta().Jobs)
 	}
 }
 
 func TestJobsWithSimilarIDsDoNotHoldAKey(t *testing.T) {
-	s := newAuditShard(t, MaxLevel)
+	s := newAuditShard(t, bound.MaxLevel)
 	// These take the very ids that the key's next jobs would get.
 	for i := range uint64(jobs.MaxKeyLookalikes) {
 		s.do(createWithID(spec.KeyedJobID(testKeyPrefix, jobs.MaxKeyLookalikes+1+i)))
@@ -73,15 +75,15 @@ func TestJobsWithSimilarIDsDoNotHoldAKey(t *testing.T) {
 		t.Errorf("with as many similar ids as allowed: %+v", item)
 	}
 	s.do(createWithID(testKeyPrefix + "a"))
-	if r := s.do(uniqueCreates(4)).Items[3].Refusal; r == nil || r.Code != FailedPrecondition {
+	if r := s.do(uniqueCreates(4)).Items[3].Refusal; r == nil || r.Code != result.FailedPrecondition {
 		t.Errorf("with too many similar ids the refusal is %v", r)
 	}
 }
 
 func TestADebounceOutlivesATaskThatBeganBeforeIt(t *testing.T) {
 	for _, kind := range []storagev1.TaskKind{storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS, storagev1.TaskKind_TASK_KIND_DELETE_JOBS} {
-		s := newAuditShard(t, MaxLevel)
-		debounce := func(idempotencyKey string) Item {
+		s := newAuditShard(t, bound.MaxLevel)
+		debounce := func(idempotencyKey string) result.Item {
 			c := uniqueCreates(1)
 			item := c.CreateJobs.Items[0]
 			item.UniqueKey, item.DebounceKey, item.IdempotencyKey = "", "k", idempotencyKey
@@ -92,7 +94,7 @@ func TestADebounceOutlivesATaskThatBeganBeforeIt(t *testing.T) {
 		after := debounce("after")
 		for !s.do(&storagev1.Command{StepTask: &storagev1.StepTask{Id: "task", Limit: 100}}).Task.Finished {
 		}
-		if _, e := search.Waiting(s.rows, "t", after.JobID, rows.JobAt(s.rows, JobKey("t", after.JobID))); e == nil || s.m.Meta().Waiting != 1 {
+		if _, e := search.Waiting(s.rows, "t", after.JobID, rows.JobAt(s.rows, keys.Job("t", after.JobID))); e == nil || s.m.Meta().Waiting != 1 {
 			t.Errorf("%s: the new job's execution is %v, and %d are waiting", kind, e, s.m.Meta().Waiting)
 		}
 	}
@@ -100,7 +102,7 @@ func TestADebounceOutlivesATaskThatBeganBeforeIt(t *testing.T) {
 
 // Deleting a tenant leaves no stop markers, so nothing would report the end of such a lease to the new job.
 func TestStrictOverlapIgnoresALeaseFromADeletedTenant(t *testing.T) {
-	s := newAuditShard(t, MaxLevel)
+	s := newAuditShard(t, bound.MaxLevel)
 	create := createWithID("j")
 	s.do(create)
 	s.nowMS += 1000

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 )
 
 // A leader raises its shard to BaseLevel before it serves, so no other part of the server has a reason to know a lower level.

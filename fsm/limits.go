@@ -3,21 +3,21 @@ package fsm
 import (
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // CommandRows returns how many jobs, executions or other rows a command asks to work on, from
 // 1 to [MaxBatch]. Items that have a lower limit of their own count in proportion. Apply
 // bounds each command, and the leader bounds an entry by keeping this sum within MaxBatch.
-func CommandRows(c *storagev1.Command) int { return min(max(requestedRows(c), 1), MaxBatch) }
+func CommandRows(c *storagev1.Command) int { return min(max(requestedRows(c), 1), bound.MaxBatch) }
 
 func requestedRows(c *storagev1.Command) int {
 	switch {
 	case c.CreateJobs != nil:
-		return len(c.CreateJobs.Items) + jobs.CountKeyed(c.CreateJobs.Items)*(MaxBatch/MaxKeyedBatch-1)
+		return len(c.CreateJobs.Items) + jobs.CountKeyed(c.CreateJobs.Items)*(bound.MaxBatch/bound.MaxKeyedBatch-1)
 	case c.Claim != nil:
 		return len(c.Claim.Picks)
 	case c.Completions != nil:
@@ -37,19 +37,19 @@ func requestedRows(c *storagev1.Command) int {
 	case c.Housekeep != nil:
 		return bound.StepLimit(c.Housekeep.Limit)
 	case c.ReleaseQuarantine != nil, c.SealSplit != nil, c.UndeleteJobs != nil, c.ForgetSettings != nil:
-		return MaxBatch
+		return bound.MaxBatch
 	case c.DeleteJob != nil:
 		return 1 + len(c.DeleteJob.Hints)
 	case c.UpdateJob != nil && slices.Contains(c.UpdateJob.Fields, "queue"):
-		return MaxMovedExecutions
+		return bound.MaxMovedExecutions
 	case c.UpdateJob.GetState() == storagev1.JobState_JOB_STATE_ACTIVE:
 		return bound.InlineResume
 	case c.PutAudit != nil:
-		return len(c.PutAudit.Records) * (MaxBatch / MaxAuditBatch)
+		return len(c.PutAudit.Records) * (bound.MaxBatch / bound.MaxAuditBatch)
 	case c.PutFigures != nil:
 		return len(c.PutFigures.Rows)
 	case c.Repair != nil:
-		return len(c.Repair.Rows) * (MaxBatch / MaxRepairRows)
+		return len(c.Repair.Rows) * (bound.MaxBatch / bound.MaxRepairRows)
 	default:
 		return len(c.PurgeDead.GetExecutionIds()) + len(c.Expand.GetItems()) +
 			len(c.SetPermits.GetItems()) + len(c.AskPermits.GetItems()) + len(c.CountUsage.GetItems())
@@ -68,7 +68,7 @@ func reportRows[R interface{ GetLogs() []*storagev1.LogLine }](reports []R) int 
 	n := len(reports)
 	for _, r := range reports {
 		if len(r.GetLogs()) > 0 {
-			n += MaxBatch/MaxLogBatch - 1
+			n += bound.MaxBatch/bound.MaxLogBatch - 1
 		}
 	}
 	return n

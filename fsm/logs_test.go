@@ -6,8 +6,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -37,11 +42,11 @@ func (r *recorder) addLogs(cmd *storagev1.Command) {
 }
 
 // storedLogs describes an execution's logs, as in "1:1-4,9-9 2:1-1" for two attempts, the first with a gap.
-func storedLogs(s Reader, id Identity) string {
+func storedLogs(s rows.Reader, id keys.Identity) string {
 	var attempts []string
-	for _, log := range ReadLogIndex(s, id).GetAttempts() {
+	for _, log := range query.ReadLogIndex(s, id).GetAttempts() {
 		var ranges []string
-		for lines := ReadLogLines(s, id, log, 0); len(lines) > 0; {
+		for lines := query.ReadLogLines(s, id, log, 0); len(lines) > 0; {
 			n := 1
 			for n < len(lines) && lines[n].Number == lines[n-1].Number+1 {
 				n++
@@ -55,25 +60,25 @@ func storedLogs(s Reader, id Identity) string {
 
 func (r restoredShard) expectLogs(e *storagev1.Execution, want string) {
 	r.t.Helper()
-	if got := storedLogs(r.s, IdentityOf(e)); got != want {
+	if got := storedLogs(r.s, keys.IdentityOf(e)); got != want {
 		r.t.Errorf("the logs are %q, want %q", got, want)
 	}
 }
 
 func (r restoredShard) beatWithLogs(e *storagev1.Execution, lines []*storagev1.LogLine) {
 	r.t.Helper()
-	r.must(&storagev1.Command{Heartbeats: &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{ExecutionId: ExecutionID(e), Fencing: e.Fencing, Logs: lines}}}})
+	r.must(&storagev1.Command{Heartbeats: &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Logs: lines}}}})
 }
 
-func (r restoredShard) reportWithLogs(e *storagev1.Execution, outcome string, lines []*storagev1.LogLine) Item {
+func (r restoredShard) reportWithLogs(e *storagev1.Execution, outcome string, lines []*storagev1.LogLine) result.Item {
 	r.t.Helper()
-	_, hint, _ := Find(r.s, ExecutionID(e))
+	_, hint, _ := query.Find(r.s, keys.ExecutionID(e))
 	return r.do(reportCommand(&storagev1.Completion{
-		ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: outcomes[outcome], HasRetryAfter: true, Hint: hint, Logs: lines,
+		ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: outcomes[outcome], HasRetryAfter: true, Hint: hint, Logs: lines,
 	})).Items[0]
 }
 
-func (r restoredShard) housekeepAfter(ms int64) Result {
+func (r restoredShard) housekeepAfter(ms int64) result.Result {
 	r.t.Helper()
 	r.now += ms
 	return r.must(&storagev1.Command{Housekeep: &storagev1.Housekeep{}})
@@ -88,7 +93,7 @@ func startOneShot(t *testing.T, change func(*storagev1.CreateJob)) (restoredShar
 
 func (r restoredShard) claimReady() *storagev1.Execution {
 	c := &storagev1.Claim{ClaimId: "c", Worker: "w"}
-	ScanReady(r.s, nil, nil, func(ref ReadyRef) bool { c.Picks = append(c.Picks, ref.Key); return false })
+	query.ScanReady(r.s, nil, nil, func(ref result.ReadyRef) bool { c.Picks = append(c.Picks, ref.Key); return false })
 	return r.must(&storagev1.Command{Claim: c}).Leases[0]
 }
 
@@ -109,7 +114,7 @@ func TestRepeatedLogLinesAreStoredOnce(t *testing.T) {
 func TestLinesThatTheirCompletionOvertakesAreNotALateAttempt(t *testing.T) {
 	r, e := startOneShot(t, nil)
 	r.reportWithLogs(e, "succeeded", logLines(1, 3, 10))
-	beat := &storagev1.Heartbeat{ExecutionId: ExecutionID(e), Fencing: e.Fencing, Logs: logLines(1, 2, 10)}
+	beat := &storagev1.Heartbeat{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Logs: logLines(1, 2, 10)}
 	item := r.do(&storagev1.Command{Heartbeats: &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{beat}}}).Items[0]
 	if stale := r.m.Meta().StaleTotal; item.Refusal == nil || stale != 0 {
 		t.Errorf("the refusal is %v, and %d reports count as stale", item.Refusal, stale)
@@ -126,7 +131,7 @@ func TestALongLogKeepsItsHeadAndTail(t *testing.T) {
 	r.expectLogs(e, "1:1-16,25-73")
 	r.beatWithLogs(e, logLines(74, 160, 1<<10))
 	r.expectLogs(e, "1:1-16,105-160")
-	r.expectRows(KindAttemptLog, 1+bound.LogHeadPages+bound.LogTailPages)
+	r.expectRows(keys.KindAttemptLog, 1+bound.LogHeadPages+bound.LogTailPages)
 }
 
 func TestLinesBeyondTheLimitsDoNotFailTheAttempt(t *testing.T) {
@@ -148,7 +153,7 @@ func TestTheFirstAndLastDeliveriesKeepTheirLogs(t *testing.T) {
 	r.expectLogs(e, "1:1-2 1:1-1 2:1-1 3:1-1 4:1-1 5:1-1 6:1-1 7:1-1")
 	r.reportWithLogs(r.claimReady(), "failed", logLines(1, 1, 10))
 	r.expectLogs(e, "1:1-2 1:1-1 2:1-1 3:1-1 5:1-1 6:1-1 7:1-1 8:1-1")
-	if r.expectRows(KindAttemptLog, 1+bound.MaxKeptLogs); !ReadLogIndex(r.s, IdentityOf(e)).AttemptsOmitted {
+	if r.expectRows(keys.KindAttemptLog, 1+bound.MaxKeptLogs); !query.ReadLogIndex(r.s, keys.IdentityOf(e)).AttemptsOmitted {
 		t.Error("the index does not say that a log was removed")
 	}
 }
@@ -169,12 +174,12 @@ func TestLinesAfterATimeoutAreStoredWhereverTheExecutionIs(t *testing.T) {
 		case "dead":
 			r.report(r.claimReady(), "final", 0)
 		}
-		_, hint, _ := Find(r.s, ExecutionID(e))
+		_, hint, _ := query.Find(r.s, keys.ExecutionID(e))
 		r.must(reportCommand(&storagev1.Completion{
-			ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: outcomes["failed"], Error: executions.ErrorTimedOut, Hint: hint, Logs: logLines(1, 2, 10),
+			ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: outcomes["failed"], Error: executions.ErrorTimedOut, Hint: hint, Logs: logLines(1, 2, 10),
 		}))
 		r.expectLogs(e, "1:1-2")
-		if got, _, _ := Find(r.s, ExecutionID(e)); state(got.State) != next || !got.HasLogs || got.Attempts[0].Outcome != storagev1.Outcome_OUTCOME_TIMED_OUT {
+		if got, _, _ := query.Find(r.s, keys.ExecutionID(e)); state(got.State) != next || !got.HasLogs || got.Attempts[0].Outcome != storagev1.Outcome_OUTCOME_TIMED_OUT {
 			t.Errorf("%s: the execution is %v", next, got)
 		}
 	}
@@ -185,7 +190,7 @@ func TestATokenOfAnotherExecutionStoresNoLines(t *testing.T) {
 	r.createJob("b", &storagev1.Schedule{DelayMs: 1}, nil)
 	e.Fencing = r.fireAfter(1, 1)[0].Fencing
 	r.reportWithLogs(e, "failed", logLines(1, 1, 10))
-	r.expectRows(KindAttemptLog, 0)
+	r.expectRows(keys.KindAttemptLog, 0)
 }
 
 func TestLogsAreRemovedWithTheirExecution(t *testing.T) {
@@ -197,7 +202,7 @@ func TestLogsAreRemovedWithTheirExecution(t *testing.T) {
 	}{
 		"history": {"succeeded", bound.DefaultRetentionMS - 1, func(r restoredShard, _ *storagev1.Execution) { r.housekeepAfter(bound.DayMS + 1) }},
 		"purge": {"final", 1000 * bound.DayMS, func(r restoredShard, e *storagev1.Execution) {
-			r.must(&storagev1.Command{PurgeDead: &storagev1.PurgeDead{ExecutionIds: []string{ExecutionID(e)}}})
+			r.must(&storagev1.Command{PurgeDead: &storagev1.PurgeDead{ExecutionIds: []string{keys.ExecutionID(e)}}})
 		}},
 		"tenant": {"succeeded", bound.DayMS, func(r restoredShard, _ *storagev1.Execution) {
 			r.must(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "t", Version: 1, Deleting: true}})
@@ -211,7 +216,7 @@ func TestLogsAreRemovedWithTheirExecution(t *testing.T) {
 			r.expectLogs(e, "1:1-20")
 			c.remove(r, e)
 			r.housekeepAfter(0)
-			r.expectRows(KindAttemptLog, 0)
+			r.expectRows(keys.KindAttemptLog, 0)
 		})
 	}
 }
@@ -225,19 +230,19 @@ func TestAnEntryRemovesABoundedNumberOfLogRows(t *testing.T) {
 	done := &storagev1.Completions{}
 	for _, e := range r.fireAfter(1, jobs) {
 		done.Items = append(done.Items, &storagev1.Completion{
-			ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: outcomes["succeeded"], Logs: logLines(1, 16, bound.MaxLogLineBytes),
+			ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: outcomes["succeeded"], Logs: logLines(1, 16, bound.MaxLogLineBytes),
 		})
 	}
-	if rows := CommandRows(&storagev1.Command{Completions: &storagev1.Completions{Items: done.Items[:MaxLogBatch]}}); rows != MaxBatch {
+	if rows := CommandRows(&storagev1.Command{Completions: &storagev1.Completions{Items: done.Items[:bound.MaxLogBatch]}}); rows != bound.MaxBatch {
 		t.Errorf("a full command of reports with lines counts as %d rows", rows)
 	}
 	r.must(&storagev1.Command{Completions: done})
 	r.s.resetCounts()
-	if more := r.housekeepAfter(5 * bound.DayMS).More; !more || r.s.dels[KindAttemptLog] > MaxBatch+rowsEach {
-		t.Errorf("one entry removed %d rows; more: %t", r.s.dels[KindAttemptLog], more)
+	if more := r.housekeepAfter(5 * bound.DayMS).More; !more || r.s.dels[keys.KindAttemptLog] > bound.MaxBatch+rowsEach {
+		t.Errorf("one entry removed %d rows; more: %t", r.s.dels[keys.KindAttemptLog], more)
 	}
 	r.housekeepAfter(0)
-	r.expectRows(KindAttemptLog, 0)
+	r.expectRows(keys.KindAttemptLog, 0)
 }
 
 func TestLogsSurviveARestoreAndCountAsStoredBytes(t *testing.T) {
@@ -247,7 +252,7 @@ func TestLogsSurviveARestoreAndCountAsStoredBytes(t *testing.T) {
 	e := r.fireAfter(1, 1)[0]
 	r.reportWithLogs(e, "succeeded", logLines(1, 20, 1<<10))
 	stored := int64(0)
-	if ScanUsage(r.s, func(u UsageRef) { stored = u.Usage.StoredBytes }); stored < 20<<10 {
+	if permits.ScanUsage(r.s, func(u result.UsageRef) { stored = u.Usage.StoredBytes }); stored < 20<<10 {
 		t.Errorf("the tenant uses %d bytes", stored)
 	}
 	r.s = restoredRows(t, r.s, r.now)
@@ -277,7 +282,7 @@ func TestLogsStayWhileATriggeredExecutionExtendsTheirHistory(t *testing.T) {
 	r.must(&storagev1.Command{TriggerJob: &storagev1.TriggerJob{Tenant: e.Tenant, JobId: e.JobId, Discriminator: "again", Hash: []byte{1}}})
 	for range 3 {
 		r.housekeepAfter(5 * bound.DayMS)
-		if _, _, ok := Find(r.s, ExecutionID(e)); !ok {
+		if _, _, ok := query.Find(r.s, keys.ExecutionID(e)); !ok {
 			t.Fatal("the history is gone")
 		}
 		r.expectLogs(e, "1:1-2")

@@ -1,14 +1,15 @@
 package fsm
 
 import (
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/admin"
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
-	"github.com/carillon-scheduler/carillon/fsm/internal/quarantine"
-	"github.com/carillon-scheduler/carillon/fsm/internal/result"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/quarantine"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -20,7 +21,7 @@ func (m *Machine) Meta() *storagev1.Meta { return m.tx.Meta }
 // commands get refusals. Apply panics, which stops the node, with [CorruptRow] if a
 // row cannot be decoded and with [UnsupportedLevel] if the log needs a newer binary. e
 // must not be modified while the results are in use.
-func (m *Machine) Apply(s State, index uint64, e *storagev1.Entry) ([]Result, Effects) {
+func (m *Machine) Apply(s rows.State, index uint64, e *storagev1.Entry) ([]result.Result, result.Effects) {
 	if m.tx.Meta.Seal != nil {
 		return m.applySealed(s, e)
 	}
@@ -30,11 +31,11 @@ func (m *Machine) Apply(s State, index uint64, e *storagev1.Entry) ([]Result, Ef
 	}
 	m.tx.Begin(s, e)
 	m.meter.Watch()
-	results := make([]Result, len(e.Commands))
+	results := make([]result.Result, len(e.Commands))
 	first := m.leaderStart(e, results)
 	if e.Term != m.tx.Meta.LeaderTerm || e.Term == 0 {
 		for i := first; i < len(results); i++ {
-			results[i].Refusal = result.Refuse(StaleTerm, "proposed in term %d; the shard's is %d", e.Term, m.tx.Meta.LeaderTerm)
+			results[i].Refusal = result.Refuse(result.StaleTerm, "proposed in term %d; the shard's is %d", e.Term, m.tx.Meta.LeaderTerm)
 		}
 		return results, m.tx.End()
 	}
@@ -70,12 +71,12 @@ func (m *Machine) followMoves(moves *tasks.MoveLog) {
 
 // applySealed refuses the commands of a shard that has been split. It accepts only a new leader,
 // which lagging replicas may need in order to reach the seal.
-func (m *Machine) applySealed(s State, e *storagev1.Entry) ([]Result, Effects) {
+func (m *Machine) applySealed(s rows.State, e *storagev1.Entry) ([]result.Result, result.Effects) {
 	m.tx.Begin(s, e)
-	results := make([]Result, len(e.Commands))
+	results := make([]result.Result, len(e.Commands))
 	first := m.leaderStart(e, results)
 	if first > 0 && results[0].Refusal == nil {
-		m.tx.Put(MetaKey(), m.tx.Meta)
+		m.tx.Put(keys.Meta(), m.tx.Meta)
 	}
 	for i := first; i < len(results); i++ {
 		results[i].Refusal = admin.RefuseSealed(m.tx.Meta.Split, e.Commands[i])
@@ -85,13 +86,13 @@ func (m *Machine) applySealed(s State, e *storagev1.Entry) ([]Result, Effects) {
 
 // leaderStart applies the entry's LeaderStart command, if it has one, and returns the
 // number of results it filled in.
-func (m *Machine) leaderStart(e *storagev1.Entry, results []Result) int {
+func (m *Machine) leaderStart(e *storagev1.Entry, results []result.Result) int {
 	if len(e.Commands) == 0 || e.Commands[0].LeaderStart == nil {
 		return 0
 	}
 	start := e.Commands[0].LeaderStart
 	if start.Term != e.Term || start.Term <= m.tx.Meta.LeaderTerm {
-		results[0].Refusal = result.Refuse(StaleTerm, "leadership of term %d; the shard's is %d", start.Term, m.tx.Meta.LeaderTerm)
+		results[0].Refusal = result.Refuse(result.StaleTerm, "leadership of term %d; the shard's is %d", start.Term, m.tx.Meta.LeaderTerm)
 		return 1
 	}
 	m.tx.Meta.LeaderTerm = start.Term
@@ -101,7 +102,7 @@ func (m *Machine) leaderStart(e *storagev1.Entry, results []Result) int {
 }
 
 // run passes a command to the part that applies it. index is that of its entry.
-func (m *Machine) run(c *storagev1.Command, index uint64, isAlone bool) Result {
+func (m *Machine) run(c *storagev1.Command, index uint64, isAlone bool) result.Result {
 	if m.tx.Meta.Quarantine != nil {
 		if res, refused := quarantine.Refuse(m.tx, m.tx.Meta, c); refused {
 			return res
@@ -156,7 +157,7 @@ func (m *Machine) run(c *storagev1.Command, index uint64, isAlone bool) Result {
 	case c.ForgetSettings != nil && m.tx.Meta.Level >= bound.ForgetSettingsLevel:
 		return m.settingsWriter.Forget(c.ForgetSettings)
 	case c.PutFigures != nil && m.tx.Meta.Level >= bound.FiguresLevel:
-		return Result{Refusal: admin.PutFigures(m.tx, c.PutFigures)}
+		return result.Result{Refusal: admin.PutFigures(m.tx, c.PutFigures)}
 	case c.Housekeep != nil:
 		return m.sweeper.Sweep(c.Housekeep)
 	case c.RaiseLevel != nil:
@@ -182,22 +183,22 @@ func (m *Machine) run(c *storagev1.Command, index uint64, isAlone bool) Result {
 	case c.UndeleteJobs != nil && m.tx.Meta.Level >= bound.UndeleteLevel:
 		return m.restorer.Undelete(c.UndeleteJobs)
 	case c.BeginSplit != nil && m.tx.HasSplits():
-		return Result{Refusal: admin.BeginSplit(m.tx, c.BeginSplit.Split)}
+		return result.Result{Refusal: admin.BeginSplit(m.tx, c.BeginSplit.Split)}
 	case c.CancelSplit != nil && m.tx.HasSplits():
-		return Result{Refusal: admin.CancelSplit(m.tx, c.CancelSplit.Split)}
+		return result.Result{Refusal: admin.CancelSplit(m.tx, c.CancelSplit.Split)}
 	case c.SealSplit != nil && m.tx.HasSplits():
-		return Result{Refusal: admin.SealSplit(m.tx, c.SealSplit.Split, index, isAlone)}
+		return result.Result{Refusal: admin.SealSplit(m.tx, c.SealSplit.Split, index, isAlone)}
 	case c.LeaderStart != nil:
-		return Result{Refusal: result.Refuse(InvalidArgument, "the start of a leadership must be the first command of its log entry")}
+		return result.Result{Refusal: result.Refuse(result.InvalidArgument, "the start of a leadership must be the first command of its log entry")}
 	default:
-		return Result{Refusal: result.Refuse(InvalidArgument, "empty command")}
+		return result.Result{Refusal: result.Refuse(result.InvalidArgument, "empty command")}
 	}
 }
 
 // advance fires due timers, and leases what becomes ready to the claims that are waiting.
-func (m *Machine) advance(c *storagev1.Advance) Result {
+func (m *Machine) advance(c *storagev1.Advance) result.Result {
 	if r := executions.ValidDemand(c.Demand); r != nil {
-		return Result{Refusal: r}
+		return result.Result{Refusal: r}
 	}
 	d := executions.NewMatcher(c, m.tx.Meta.Level)
 	limit, fire := bound.StepLimit(c.Limit), func(t *txn.DueTimer) { m.fire(t, d) }
@@ -213,30 +214,30 @@ func (m *Machine) advance(c *storagev1.Advance) Result {
 // fire passes a due timer to the part that set it.
 func (m *Machine) fire(t *txn.DueTimer, d *executions.Matcher) {
 	switch t.Kind {
-	case TimerOneShot:
+	case keys.TimerOneShot:
 		m.starter.FireOneShot(t, d)
-	case TimerRecurring:
+	case keys.TimerRecurring:
 		m.scheduler.Fire(t, d)
-	case TimerExpand:
+	case keys.TimerExpand:
 		m.scheduler.FireExpand(t)
-	case TimerRetry:
+	case keys.TimerRetry:
 		m.starter.FireRetry(t, d)
-	case TimerLeaseEnd:
+	case keys.TimerLeaseEnd:
 		m.attempts.FireLeaseEnd(t, d)
-	case TimerStartDeadline:
+	case keys.TimerStartDeadline:
 		m.executions.FireStartDeadline(t)
-	case TimerPauseEnd:
+	case keys.TimerPauseEnd:
 		m.settingsWriter.FirePauseEnd(t)
-	case TimerResume:
+	case keys.TimerResume:
 		m.updater.FireResume(t)
-	case TimerWake:
+	case keys.TimerWake:
 		m.waker.Fire(t)
 	}
 }
 
-func (m *Machine) raiseLevel(c *storagev1.RaiseLevel) Result {
-	if c.Level > MaxLevel {
-		panic(UnsupportedLevel{Shard: m.tx.Shard, Level: c.Level})
+func (m *Machine) raiseLevel(c *storagev1.RaiseLevel) result.Result {
+	if c.Level > bound.MaxLevel {
+		panic(rows.UnsupportedLevel{Shard: m.tx.Shard, Level: c.Level})
 	}
 	if !m.tx.HasJobFeatures() && c.Level >= bound.JobFeaturesLevel && m.tx.Meta.DeadTotal > m.tx.Meta.Dead {
 		m.tx.Meta.PurgedToMs = m.tx.Meta.ClockMs // level 1 does not record purges in jobs
@@ -246,16 +247,16 @@ func (m *Machine) raiseLevel(c *storagev1.RaiseLevel) Result {
 	}
 	rows.RaiseLevel(m.tx.Meta, c.Level)
 	m.tx.IndexOlderJobs(0) // the index of a shard without jobs is complete at once
-	return Result{}
+	return result.Result{}
 }
 
 // verify changes no rows. It makes every replica check its rows.
-func (m *Machine) verify(c *storagev1.Verify) Result {
+func (m *Machine) verify(c *storagev1.Verify) result.Result {
 	if c.Id == "" || !bound.IsName(c.Id) {
-		return Result{Refusal: result.Invalid("id", "malformed")}
+		return result.Result{Refusal: result.Invalid("id", "malformed")}
 	}
 	m.tx.Effects.Verifies = append(m.tx.Effects.Verifies, c.Id)
-	return Result{}
+	return result.Result{}
 }
 
 // finish writes the rows that are written once per entry. Their order is part of the hash chain.
@@ -267,5 +268,5 @@ func (m *Machine) finish(index uint64) {
 	m.permits.Save()
 	m.events.Save(index)
 	m.meter.Save()
-	m.tx.Put(MetaKey(), m.tx.Meta)
+	m.tx.Put(keys.Meta(), m.tx.Meta)
 }

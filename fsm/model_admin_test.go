@@ -5,7 +5,11 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -19,7 +23,7 @@ func (m *modelTest) leader() {
 func (m *modelTest) restart() { m.m = Open(m.shard, m.s) }
 
 func (m *modelTest) raiseLevel() {
-	m.level += 1 + uint32(m.intN(MaxLevel-int(m.level)))
+	m.level += 1 + uint32(m.intN(bound.MaxLevel-int(m.level)))
 	m.must(raiseTo(m.level))
 	m.must(raiseTo(1)) // a level is never lowered
 }
@@ -61,7 +65,7 @@ func (m *modelTest) changeTenant() {
 }
 
 func (m *modelTest) countUsage() {
-	if count := UsageBefore(m.s, func() bool { return true }); count != nil {
+	if count := permits.UsageBefore(m.s, func() bool { return true }); count != nil {
 		m.must(&storagev1.Command{CountUsage: count})
 	}
 }
@@ -79,7 +83,7 @@ func (m *modelTest) pauseBySettings() {
 	setPaused(true)
 	m.claimAtMost(0, m.executionsIn("ready"))
 	setPaused(false)
-	for _, task := range Tasks(m.s) {
+	for _, task := range rows.Tasks(m.s) {
 		m.finishTask(task)
 	}
 	m.followEarlyExpiries()
@@ -90,7 +94,7 @@ func (m *modelTest) forgetSettings() {
 	delayed := &storagev1.QueueSettings{Name: "q", Version: m.next(), Paused: true}
 	m.putQueue(&storagev1.QueueSettings{Deleted: true})
 	m.must(forgetAll(m.s))
-	m.expect(Moved, &storagev1.Command{PutQueue: delayed})
+	m.expect(result.Moved, &storagev1.Command{PutQueue: delayed})
 	m.putQueue(&storagev1.QueueSettings{})
 }
 
@@ -122,10 +126,10 @@ func (m *modelTest) exactKeys() {
 	c := j.definition()
 	if c.Template.FairnessKey, c.AutoTag = "f", m.oneIn(2); m.level >= bound.ExactKeyLimitsLevel {
 		if c.AutoTag {
-			c.TagGeneration = m.expect(Aborted, createCommand(c)).Items[0].Refusal.Version
+			c.TagGeneration = m.expect(result.Aborted, createCommand(c)).Items[0].Refusal.Version
 			expectEqual(m, "tag generation", c.TagGeneration, 2*changes*uint64(1+len(j.steps))+1)
 		} else {
-			m.expect(InvalidArgument, createCommand(c))
+			m.expect(result.InvalidArgument, createCommand(c))
 		}
 		j.id = "{f}" + j.id
 		c.JobId = j.id
@@ -142,14 +146,14 @@ func (m *modelTest) split() {
 	m.splitting = nil
 	switch {
 	case s == nil:
-		m.splitting = splitInto(m.shard, 2*uint32(m.next()), Slots-1)
+		m.splitting = splitInto(m.shard, 2*uint32(m.next()), keys.Slots-1)
 		m.must(beginSplit(m.splitting))
 	case m.oneIn(3) || m.usesLastSlot():
 		m.must(cancelSplit(s))
-		m.expect(FailedPrecondition, choose(m, beginSplit(s), sealSplit(s)))
+		m.expect(result.FailedPrecondition, choose(m, beginSplit(s), sealSplit(s)))
 	default:
 		m.must(sealSplit(s))
-		m.expect(Sealed, choose(m, cancelSplit(s), &storagev1.Command{Advance: &storagev1.Advance{}}))
+		m.expect(result.Sealed, choose(m, cancelSplit(s), &storagev1.Command{Advance: &storagev1.Advance{}}))
 		heir, _ := m.copier.finish(m.t, m.s)
 		m.shard, m.s, m.copier = s.Heir, heir, copier{}
 		m.restart()
@@ -160,12 +164,12 @@ func (m *modelTest) split() {
 
 func (m *modelTest) usesLastSlot() bool {
 	for id := range m.jobs {
-		if Slot("t", id) == Slots-1 {
+		if keys.Slot("t", id) == keys.Slots-1 {
 			return true
 		}
 	}
 	for _, e := range m.executions {
-		if Slot("t", e.id.JobID) == Slots-1 {
+		if keys.Slot("t", e.id.JobID) == keys.Slots-1 {
 			return true
 		}
 	}
@@ -193,7 +197,7 @@ type modelAudit struct {
 func (m *modelTest) putAudit() {
 	id := choose[byte](m, 1, 2)
 	rec := &storagev1.AuditRecord{
-		Id: bytes.Repeat([]byte{id}, AuditIDBytes), AtMs: epochMS, Actor: choose(m, "ann", "bob"), Outcome: choose(m, "", "ok", "denied"),
+		Id: bytes.Repeat([]byte{id}, bound.AuditIDBytes), AtMs: epochMS, Actor: choose(m, "ann", "bob"), Outcome: choose(m, "", "ok", "denied"),
 		Count: uint64(m.intN(5)),
 	}
 	m.must(&storagev1.Command{PutAudit: &storagev1.PutAudit{Records: []*storagev1.AuditRecord{rec}}})

@@ -3,6 +3,7 @@ package fsm
 import (
 	"fmt"
 
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -49,7 +50,7 @@ func (m *modelTest) interrupt(e *modelExecution) {
 	w := &storagev1.JournalWrite{ExecutionId: e.id.String(), Fencing: e.lease.fencing, Interrupted: names}
 	cmd := &storagev1.Command{JournalWrites: &storagev1.JournalWrites{Items: []*storagev1.JournalWrite{w}}}
 	if m.journalOf(e).isLost {
-		m.expect(FailedPrecondition, cmd)
+		m.expect(result.FailedPrecondition, cmd)
 		return
 	}
 	stored := m.must(cmd).Items[0].Entry.Interrupted

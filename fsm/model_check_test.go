@@ -6,6 +6,12 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -35,10 +41,10 @@ func (e *modelExecution) view() executionView {
 }
 
 func (m *modelTest) viewOfRow(e *storagev1.Execution) executionView {
-	payload, _ := Payload(m.s, e.Tenant, e.JobId, e.Incarnation, e.Template)
+	payload, _ := rows.Payload(m.s, e.Tenant, e.JobId, e.Incarnation, e.Template)
 	v := executionView{
 		state: state(e.State), payload: string(payload), result: string(e.Result), attempt: e.Attempt, fencing: e.Fencing, deadline: e.DeadlineMs,
-		limit: e.AttemptDeadlineMs, cancel: e.CancelRequested, reason: DeadReason(e),
+		limit: e.AttemptDeadlineMs, cancel: e.CancelRequested, reason: spec.DeadReason(e),
 	}
 	if v.state == "retrying" {
 		v.retryAt = e.ReadyMs
@@ -71,11 +77,11 @@ func (m *modelTest) check(*rapid.T) {
 }
 
 func (m *modelTest) checkExecutions() {
-	rows, _ := ListExecutions(m.s, &storagev1.Selection{}, nil, 1<<20, 1<<20)
+	rows, _ := query.ListExecutions(m.s, &storagev1.Selection{}, nil, 1<<20, 1<<20)
 	rows = slices.DeleteFunc(rows, func(e *storagev1.Execution) bool { return e.State == storagev1.ExecutionState_EXECUTION_STATE_WAITING })
-	listed := make(map[Identity]executionView, len(rows))
+	listed := make(map[keys.Identity]executionView, len(rows))
 	for _, row := range rows {
-		listed[IdentityOf(row)] = m.viewOfRow(row)
+		listed[keys.IdentityOf(row)] = m.viewOfRow(row)
 	}
 	// Steps that have ended are listed only with their runs.
 	stored := slices.DeleteFunc(m.executionsIn(storedStates...), func(e *modelExecution) bool { return e.run != nil && !e.isLive() })
@@ -100,7 +106,7 @@ func (m *modelTest) checkExecutions() {
 }
 
 func (m *modelTest) find(e *modelExecution) *storagev1.Execution {
-	row, _, ok := Find(m.s, e.id.String())
+	row, _, ok := query.Find(m.s, e.id.String())
 	if !ok {
 		m.t.Fatalf("execution %s is not found, but the model has %+v", showIdent(e.id), e.view())
 	}
@@ -108,7 +114,7 @@ func (m *modelTest) find(e *modelExecution) *storagev1.Execution {
 }
 
 func (m *modelTest) checkJob(j *modelJob) {
-	v, ok := GetJob(m.s, "t", j.id)
+	v, ok := query.GetJob(m.s, "t", j.id)
 	want := j.state
 	if j.oneShot && !j.waiting && want == "active" {
 		want = "exhausted"
@@ -124,7 +130,7 @@ func (m *modelTest) checkVerdicts(j *modelJob) {
 		return
 	}
 	got := map[int64]string{}
-	h := ReadHistory(m.s, "t", j.id, nil, 1<<20)
+	h := query.ReadHistory(m.s, "t", j.id, nil, 1<<20)
 	for _, e := range h.Executions {
 		if e.Incarnation == j.inc && e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
 			got[e.NominalMs] = "execution"
@@ -163,7 +169,7 @@ func (m *modelTest) checkCounts() {
 	expectEqual(m, "timeouts", meta.TimedOutTotal, m.timeouts)
 	expectEqual(m, "running workflows", int(meta.Running), len(m.executionsIn("running")))
 	metered := false
-	ScanUsage(m.s, func(u UsageRef) {
+	permits.ScanUsage(m.s, func(u result.UsageRef) {
 		metered = true
 		expectEqual(m, "usage of ready executions", int(u.Usage.ReadyExecutions), len(m.executionsIn("ready")))
 	})
@@ -172,7 +178,7 @@ func (m *modelTest) checkCounts() {
 
 func (m *modelTest) checkAudit() {
 	got := map[byte]modelAudit{}
-	err := ScanAudit(m.s, []byte{KindAudit}, []byte{KindAudit + 1}, func(_ []byte, rec *storagev1.AuditRecord) bool {
+	err := query.ScanAudit(m.s, []byte{keys.KindAudit}, []byte{keys.KindAudit + 1}, func(_ []byte, rec *storagev1.AuditRecord) bool {
 		got[rec.Id[0]] = modelAudit{rec.Actor, rec.Outcome, rec.Count}
 		return true
 	})

@@ -3,8 +3,8 @@ package fsm
 import (
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -78,7 +78,7 @@ func (m *modelTest) fireRunDeadlines() {
 		if l.deadline == 0 || l.deadline > m.now {
 			continue
 		}
-		timer := keys.ExecutionTimer(l.deadline, TimerWake, new(keys.RunIdentity(run.id)))
+		timer := keys.ExecutionTimer(l.deadline, keys.TimerWake, new(keys.RunIdentity(run.id)))
 		m.must(&storagev1.Command{Advance: &storagev1.Advance{Timers: [][]byte{timer}}})
 		if m.settleRun(run); run.state != "running" { // a wake that a quarantine has deferred comes first
 			m.settle()

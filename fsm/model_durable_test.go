@@ -8,7 +8,9 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -21,7 +23,7 @@ func TestModelOfDurableSteps(t *testing.T) {
 	reached := map[string]int{}
 	testtier.Check(t, func(t *rapid.T) {
 		m := newModelTest(t, coverage{})
-		m.level, m.hasChildren, m.reached = MaxLevel, true, reached
+		m.level, m.hasChildren, m.reached = bound.MaxLevel, true, reached
 		m.must(raiseTo(m.level))
 		t.Repeat(map[string]func(*rapid.T){"step": m.durableStep, "": m.check})
 		for _, e := range m.executionsIn("dead") { // the model does not know when their expiry would cancel their children
@@ -201,10 +203,10 @@ func (m *modelTest) recordWrite(e *modelExecution, w *storagev1.JournalWrite) {
 	cmd := &storagev1.Command{JournalWrites: &storagev1.JournalWrites{Items: []*storagev1.JournalWrite{w}}}
 	switch x := j.find(w.Name, false); {
 	case e.state != "leased", j.isLost:
-		m.expect(FailedPrecondition, cmd)
+		m.expect(result.FailedPrecondition, cmd)
 		return
 	case w.Kind == entryChild && e.job.depth() == bound.MaxChildDepth:
-		m.expect(InvalidArgument, cmd)
+		m.expect(result.InvalidArgument, cmd)
 		return
 	case x == nil && w.Failure != nil, x != nil && x.isFurtherCall(w):
 		m.recordCall(j, x, cmd)
@@ -310,10 +312,10 @@ func (m *modelTest) signal(e *modelExecution) {
 		expectEqual(m, "time of the signal", m.must(cmd).Items[0].CreatedMS, first.finishedAt)
 	case first != nil:
 		m.reached["conflicting signal"]++
-		m.expect(AlreadyExists, cmd)
+		m.expect(result.AlreadyExists, cmd)
 	case e.hasEnded(), e.job.state == "deleted", len(e.steps) > 0:
 		m.reached["late signal"]++
-		m.expect(FailedPrecondition, cmd)
+		m.expect(result.FailedPrecondition, cmd)
 	default:
 		m.must(cmd)
 		v := entryView{kind: entrySignal, name: name, state: "done", value: payload}
@@ -423,7 +425,7 @@ func (m *modelTest) checkJournals() {
 		}
 		m.journalOf(e).noteEntries()
 		if want := m.journalOf(e).entries; len(want) > 0 {
-			got := ReadJournal(m.s, m.find(e))
+			got := query.ReadJournal(m.s, m.find(e))
 			expectEqual(m, "entries of "+e.id.JobID, len(got), len(want))
 			for i, x := range want {
 				if !m.journalOf(e).mayHaveFinished(e, x) {

@@ -4,7 +4,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -14,7 +17,7 @@ var storedStates = []string{"ready", "leased", "retrying", "succeeded", "dead", 
 
 type modelExecution struct {
 	modelSettings
-	id    Identity
+	id    keys.Identity
 	job   *modelJob
 	state string
 	// attempt - base attempts count towards maxAttempts, and the time since firstStart towards maxElapsed.
@@ -89,7 +92,7 @@ func (m *modelTest) executionsIn(states ...string) []*modelExecution {
 	return slices.DeleteFunc(slices.Clone(m.executions), func(e *modelExecution) bool { return !slices.Contains(states, e.state) })
 }
 
-func (m *modelTest) execution(id Identity) *modelExecution {
+func (m *modelTest) execution(id keys.Identity) *modelExecution {
 	if i := slices.IndexFunc(m.executions, func(e *modelExecution) bool { return e.id == id }); i >= 0 {
 		return m.executions[i]
 	}
@@ -97,7 +100,7 @@ func (m *modelTest) execution(id Identity) *modelExecution {
 }
 
 // add creates a ready execution.
-func (m *modelTest) add(j *modelJob, id Identity) *modelExecution {
+func (m *modelTest) add(j *modelJob, id keys.Identity) *modelExecution {
 	if m.execution(id) != nil {
 		m.t.Fatalf("the model accepted %s twice", id)
 	}
@@ -107,12 +110,12 @@ func (m *modelTest) add(j *modelJob, id Identity) *modelExecution {
 }
 
 func (m *modelTest) start(j *modelJob, kind storagev1.ExecutionKind, nominal int64, discriminator string) {
-	m.add(j, Identity{Tenant: "t", JobID: j.id, Incarnation: j.inc, Kind: kind, NominalMS: nominal, Discriminator: discriminator})
+	m.add(j, keys.Identity{Tenant: "t", JobID: j.id, Incarnation: j.inc, Kind: kind, NominalMS: nominal, Discriminator: discriminator})
 }
 
 // hint looks up an execution's row, as a leader does before it proposes a command.
 func (m *modelTest) hint(e *modelExecution) []byte {
-	_, key, _ := Find(m.s, e.id.String())
+	_, key, _ := query.Find(m.s, e.id.String())
 	return key
 }
 
@@ -127,7 +130,7 @@ func (m *modelTest) retryNow(e *modelExecution) {
 	send := func() {
 		m.expect(want, &storagev1.Command{RetryExecution: &storagev1.RetryExecution{ExecutionId: e.id.String(), Hint: m.hint(e), IdempotencyKey: key}})
 	}
-	if send(); want == OK {
+	if send(); want == result.OK {
 		m.repeats = append(m.repeats, send)
 	}
 	if e.state == "retrying" {
@@ -137,7 +140,7 @@ func (m *modelTest) retryNow(e *modelExecution) {
 
 func (m *modelTest) requeue(e *modelExecution) {
 	cmd := &storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{e.id.String()}, RequestId: fmt.Sprint("r", m.next())}}
-	if m.level >= SafeDefaultsLevel && !m.oneIn(3) {
+	if m.level >= bound.SafeDefaultsLevel && !m.oneIn(3) {
 		cmd.RequeueDead.Order = &storagev1.DeadLetterOrder{}
 		m.drawDecisions(e, cmd.RequeueDead.Order)
 	}

@@ -5,7 +5,11 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/quarantine"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/api/idhash"
 	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -120,8 +124,8 @@ func (m *modelTest) jobsIn(states ...string) (jobs []*modelJob) {
 func (m *modelTest) existingJobs() []*modelJob { return m.jobsIn("active", "paused", "exhausted") }
 
 // ownExecution identifies the scheduled execution of a one-shot job.
-func (j *modelJob) ownExecution() Identity {
-	return Identity{Tenant: "t", JobID: j.id, Incarnation: j.inc, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMS: j.at, Discriminator: ""}
+func (j *modelJob) ownExecution() keys.Identity {
+	return keys.Identity{Tenant: "t", JobID: j.id, Incarnation: j.inc, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMS: j.at, Discriminator: ""}
 }
 
 func (m *modelTest) drawTime() int64 { return m.now + choose[int64](m, -100, 0, 5, 20, 60, 600)*1000 }
@@ -163,7 +167,7 @@ func createCommand(c *storagev1.CreateJob) *storagev1.Command {
 
 func (m *modelTest) create() {
 	j := m.drawJob(choose(m, "a1", "a2", "b1", "b2"), m.oneIn(2))
-	if m.level >= SafeDefaultsLevel && m.oneIn(2) {
+	if m.level >= bound.SafeDefaultsLevel && m.oneIn(2) {
 		j.modelSettings = j.withSafeDefaults()
 	}
 	m.createJob(j)
@@ -172,7 +176,7 @@ func (m *modelTest) create() {
 func (m *modelTest) createJob(j *modelJob) {
 	cmd := createCommand(j.definition())
 	if old := m.jobs[j.id]; old != nil && old.state != "deleted" {
-		m.expect(AlreadyExists, cmd)
+		m.expect(result.AlreadyExists, cmd)
 		return
 	}
 	c := cmd.CreateJobs.Items[0]
@@ -199,7 +203,7 @@ func (m *modelTest) missesDeadline(c *storagev1.CreateJob) bool {
 	if c.CreateBeforeMs != m.now || m.level < bound.CreateBeforeLevel {
 		return false
 	}
-	expectEqual(m, "refused field", m.expect(FailedPrecondition, createCommand(c)).Items[0].Refusal.Field, "create_before")
+	expectEqual(m, "refused field", m.expect(result.FailedPrecondition, createCommand(c)).Items[0].Refusal.Field, "create_before")
 	return true
 }
 
@@ -287,7 +291,7 @@ func (m *modelTest) redefine(j *modelJob) {
 	} else if j.oneShot && !j.waiting {
 		e := m.execution(j.ownExecution())
 		if m.level < bound.JobFeaturesLevel || !e.isUnstarted() {
-			m.expect(FailedPrecondition, cmd)
+			m.expect(result.FailedPrecondition, cmd)
 			return
 		}
 		if e.modelSettings = changed.modelSettings; e.state == "running" {
@@ -333,12 +337,12 @@ func (m *modelTest) resume(j *modelJob) {
 
 // delete deletes a job. Sometimes its leases are newer than the hints, and only their next heartbeats stop them.
 func (m *modelTest) delete(j *modelJob) {
-	hints, _ := LiveExecutionKeys(m.s, "t", j.id, MaxBatch)
-	missesLeases := m.level >= bound.RecoveryLevel && !InQuarantine(m.s) && m.oneIn(2)
-	hints = slices.DeleteFunc(hints, func(key []byte) bool { return missesLeases && key[0] == KindLeased })
+	hints, _ := query.LiveExecutionKeys(m.s, "t", j.id, bound.MaxBatch)
+	missesLeases := m.level >= bound.RecoveryLevel && !quarantine.Active(m.s) && m.oneIn(2)
+	hints = slices.DeleteFunc(hints, func(key []byte) bool { return missesLeases && key[0] == keys.KindLeased })
 	remove := &storagev1.DeleteJob{Tenant: "t", JobId: j.id, Hints: hints}
 	if m.level >= bound.SafeDefaultsLevel && m.oneIn(2) {
-		m.expect(NotFound, &storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "t", JobId: j.id, Incarnation: j.inc + 1}})
+		m.expect(result.NotFound, &storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "t", JobId: j.id, Incarnation: j.inc + 1}})
 		remove.Incarnation = j.inc
 	}
 	m.must(&storagev1.Command{DeleteJob: remove})
@@ -371,7 +375,7 @@ func (m *modelTest) trigger(j *modelJob) {
 	key := fmt.Sprint("k", m.next())
 	cmd := &storagev1.Command{TriggerJob: &storagev1.TriggerJob{Tenant: "t", JobId: j.id, Discriminator: key, Hash: []byte{1}}}
 	if e := m.execution(j.ownExecution()); j.sequence != nil || e != nil && (e.isLive() || e.state == "purged") {
-		m.expect(FailedPrecondition, cmd)
+		m.expect(result.FailedPrecondition, cmd)
 		return
 	}
 	m.must(cmd)

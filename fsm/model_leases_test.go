@@ -7,10 +7,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -37,7 +39,7 @@ type modelLease struct {
 
 	// report is the completion that ended the lease, and code its result. timedOut means that the server ended it at its limit.
 	report   *storagev1.Completion
-	code     Code
+	code     result.Code
 	timedOut bool
 
 	// attempt is the attempt's number, and lines counts its stored log lines.
@@ -60,7 +62,7 @@ func (m *modelTest) timeoutOf(l *modelLease) int64 {
 
 // suspendGracePeriods adds the time since the last entry to the grace periods, when a new leader starts.
 func (m *modelTest) suspendGracePeriods() {
-	outage := m.now - ReadMeta(m.s).ClockMs
+	outage := m.now - rows.ReadMeta(m.s).ClockMs
 	for _, l := range m.leases {
 		if l.graceStart != 0 {
 			l.graceStart += outage
@@ -90,9 +92,9 @@ func (m *modelTest) hasLeaseTimerDue(l *modelLease) (isDue bool) {
 // granted checks leases, each of which must be for one of the candidates, and adds them to the model.
 func (m *modelTest) granted(leases []*storagev1.Execution, candidates []*modelExecution) {
 	for _, got := range leases {
-		e := m.execution(IdentityOf(got))
+		e := m.execution(keys.IdentityOf(got))
 		if !slices.Contains(candidates, e) || e.state != "ready" {
-			m.t.Fatalf("leased %s, which the model has as %+v", ExecutionID(got), e)
+			m.t.Fatalf("leased %s, which the model has as %+v", keys.ExecutionID(got), e)
 		}
 		if m.fencing++; m.hasWorkflows {
 			m.fencing = max(m.fencing, got.Fencing) // the large payloads of steps take numbers too
@@ -113,7 +115,7 @@ func (m *modelTest) granted(leases []*storagev1.Execution, candidates []*modelEx
 		if e.atMostOnce {
 			l.maxAttempts = 1
 		}
-		expectEqual(m, "maximum attempts", RetryOf(got).MaxAttempts, l.maxAttempts)
+		expectEqual(m, "maximum attempts", spec.RetryOf(got).MaxAttempts, l.maxAttempts)
 		e.state, e.lease, e.hasStarted, e.firstStart = "leased", l, true, cmp.Or(e.firstStart, m.now)
 		expectEqual(m, "lease", m.viewOfRow(got), e.view())
 	}
@@ -122,7 +124,7 @@ func (m *modelTest) granted(leases []*storagev1.Execution, candidates []*modelEx
 func (m *modelTest) claim() {
 	ready := m.executionsIn("ready")
 	picks := ready[m.intN(len(ready)):]
-	m.claimAtMost(MaxBatch, picks[:min(len(picks), 1+m.intN(4))])
+	m.claimAtMost(bound.MaxBatch, picks[:min(len(picks), 1+m.intN(4))])
 }
 
 // claimAtMost claims executions, and expects leases for up to n of those that are ready and not held.
@@ -311,7 +313,7 @@ func (m *modelTest) lateReport() {
 	}
 	recent := m.leases[max(0, len(m.leases)-10):]
 	l, other := choose(m, recent...), choose(m, recent...)
-	e, c, want := l.execution, m.drawReport(l), FailedPrecondition
+	e, c, want := l.execution, m.drawReport(l), result.FailedPrecondition
 	switch isValid := e.state == "leased" && e.lease == l; {
 	case e.state == "purged", isValid && other.execution == e:
 		return
@@ -320,9 +322,9 @@ func (m *modelTest) lateReport() {
 	case isSameReport(c, l.report):
 		want = l.code
 	case l.report != nil:
-		want = AlreadyExists
+		want = result.AlreadyExists
 	case l.timedOut && c.Error == executions.ErrorTimedOut:
-		want = OK
+		want = result.OK
 	}
 	if c.Hint = m.hint(e); c.Fencing == l.fencing {
 		c.Logs = m.nextLines(l)

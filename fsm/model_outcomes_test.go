@@ -4,7 +4,8 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -126,8 +127,8 @@ func (m *modelTest) finishEnded(e *modelExecution) {
 		return
 	}
 	m.noteProgress(e)
-	found, _, _ := Find(m.s, e.id.String())
-	for i, entry := range ReadAwaitedEntries(m.s, found, want, m.now).Finished {
+	found, _, _ := query.Find(m.s, e.id.String())
+	for i, entry := range query.ReadAwaitedEntries(m.s, found, want, m.now).Finished {
 		expectEqual(m, "next entry to finish", entry.Name, want[i])
 	}
 	if len(want) > 1 {

@@ -1,6 +1,12 @@
 package fsm
 
-import storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+import (
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/quarantine"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
 
 // repair damages derived rows and repairs them. The model does not change, except that lost counters restart from the time.
 func (m *modelTest) repair() {
@@ -19,7 +25,7 @@ func (m *modelTest) repair() {
 		m.incarnation = uint64(m.now) * 1000
 	}
 	for range 3 { // rows, the rows that depend on those, and counters
-		for _, c := range commandsFor(Diagnose(m.s)) {
+		for _, c := range commandsFor(check.Diagnose(m.s)) {
 			m.must(c)
 		}
 	}
@@ -30,7 +36,7 @@ func (m *modelTest) restore() {
 	backupMS := m.now
 	m.wait()
 	m.s, m.copier, m.splitting = restoredRows(m.t, m.s, m.now), copier{}, nil
-	m.level, m.fencing, m.incarnation = MaxLevel, uint64(m.now)*1000, uint64(m.now)*1000
+	m.level, m.fencing, m.incarnation = bound.MaxLevel, uint64(m.now)*1000, uint64(m.now)*1000
 	m.restart()
 	m.leader()
 	m.countUsage()
@@ -40,7 +46,7 @@ func (m *modelTest) restore() {
 
 	mode, untilMS := choose(m, asDeadLetters, asSkip, asRun), choose(m, backupMS, m.now)
 	for limit, more := uint32(0), true; more; limit++ {
-		if limit > MaxReleaseStep {
+		if limit > quarantine.MaxReleaseStep {
 			m.t.Fatalf("the release does not end: %v", m.m.Meta().Quarantine)
 		}
 		m.expectQuarantine(limit > 0)
@@ -60,14 +66,14 @@ func (m *modelTest) restore() {
 
 // expectQuarantine checks that nothing is accepted, fired, leased or completed, and that nothing is deleted during the release.
 func (m *modelTest) expectQuarantine(releasing bool) {
-	m.expect(FailedPrecondition, choose(m,
+	m.expect(result.FailedPrecondition, choose(m,
 		createCommand(m.drawJob("new", true).definition()),
 		&storagev1.Command{Advance: &storagev1.Advance{}},
 		&storagev1.Command{Claim: &storagev1.Claim{ClaimId: "c"}},
 		&storagev1.Command{Housekeep: &storagev1.Housekeep{}}))
-	m.onExecution(func(e *modelExecution) { m.expect(FailedPrecondition, reportCommand(m.drawReport(e.lease))) }, "leased")()
+	m.onExecution(func(e *modelExecution) { m.expect(result.FailedPrecondition, reportCommand(m.drawReport(e.lease))) }, "leased")()
 	if releasing {
-		m.expect(FailedPrecondition, &storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "t", JobId: "a1"}})
+		m.expect(result.FailedPrecondition, &storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "t", JobId: "a1"}})
 	}
 }
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -117,7 +117,7 @@ func carryProgress(run, next *modelExecution, repeat []string) (dropped []*model
 
 // drawDecisions may add steps to keep, and the permission to detach a child.
 func (m *modelTest) drawDecisions(e *modelExecution, order *storagev1.DeadLetterOrder) {
-	if m.level < SafeDefaultsLevel {
+	if m.level < bound.SafeDefaultsLevel {
 		return
 	}
 	order.Detach = m.oneIn(2)
@@ -131,7 +131,7 @@ func (m *modelTest) drawDecisions(e *modelExecution, order *storagev1.DeadLetter
 // decidesEnough reports whether an order names the steps of run that a compensation or a new payload has made doubtful. next has the
 // progress after the requeue.
 func (m *modelTest) decidesEnough(run, next *modelExecution, order *storagev1.DeadLetterOrder) bool {
-	if m.level < SafeDefaultsLevel {
+	if m.level < bound.SafeDefaultsLevel {
 		return true
 	}
 	keep, repeat := order.GetKeepSteps(), order.GetRepeatSteps()

@@ -3,6 +3,7 @@ package fsm
 import (
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -36,7 +37,7 @@ func (m *modelTest) noteEndOfHandler(e *modelExecution, c *storagev1.Completion)
 	switch c.Outcome {
 	case storagev1.Outcome_OUTCOME_SUCCEEDED:
 		e.hasFinished = true
-		for _, entry := range ReadJournal(m.s, m.find(e)) {
+		for _, entry := range query.ReadJournal(m.s, m.find(e)) {
 			if entry.Kind == entryChild && m.oneIn(3) {
 				c.LostChildren = append(c.LostChildren, entry.Position)
 				m.journalOf(e).contest(m.journalOf(e).find(entry.Name, false))

@@ -6,7 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -201,7 +203,7 @@ func (s *modelStep) view() stepView {
 // checkRun compares the progress and the items of a run that has started.
 func (m *modelTest) checkRun(run *modelExecution) {
 	m.reached["run "+run.state]++
-	name, v := showIdent(run.id), ReadRun(m.s, m.find(run))
+	name, v := showIdent(run.id), query.ReadRun(m.s, m.find(run))
 	if v == nil {
 		m.t.Fatalf("run %s has no progress", name)
 	}
@@ -210,10 +212,10 @@ func (m *modelTest) checkRun(run *modelExecution) {
 		got := stepView{strings.ToLower(strings.TrimPrefix(p.State.String(), "STEP_STATE_")), int(p.Items), len(p.Live), int(p.Succeeded), int(p.Failed)}
 		expectEqual(m, "step "+s.Name+" of "+name, got, s.view())
 	}
-	rows, _ := ListItems(m.s, v, ItemFilter{}, nil, MaxBatch)
+	rows, _ := query.ListItems(m.s, v, query.ItemFilter{}, nil, bound.MaxBatch)
 	expectEqual(m, "items of "+name, len(rows), len(run.items()))
 	for i, e := range run.items() {
-		expectEqual(m, "item of "+name, IdentityOf(rows[i]), e.id)
+		expectEqual(m, "item of "+name, keys.IdentityOf(rows[i]), e.id)
 		expectEqual(m, e.id.Discriminator+" of "+name, m.viewOfRow(rows[i]), e.view())
 	}
 }

@@ -3,9 +3,11 @@ package fsm
 import (
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -20,7 +22,7 @@ func (m *modelTest) expand(j *modelJob) {
 		h.NextMs = append(h.NextMs, h.ToMs)
 	}
 	m.must(&storagev1.Command{Expand: &storagev1.Expand{Items: []*storagev1.ExpandJob{{
-		Tenant: "t", JobId: j.id, Incarnation: j.inc, Version: 1, FromMs: ReadJob(m.s, "t", j.id).WatermarkMs, Horizon: h,
+		Tenant: "t", JobId: j.id, Incarnation: j.inc, Version: 1, FromMs: rows.ReadJob(m.s, "t", j.id).WatermarkMs, Horizon: h,
 	}}}})
 }
 
@@ -70,7 +72,7 @@ func (m *modelTest) advance() {
 	}
 	var ahead [][]byte
 	if m.level >= bound.FireAheadLevel && m.intN(3) == 0 {
-		ahead = timerKeys(m.s, func(t keys.Timer) bool { return t.Kind != TimerOneShot })
+		ahead = timerKeys(m.s, func(t keys.Timer) bool { return t.Kind != keys.TimerOneShot })
 	}
 	for more := true; more; ahead = nil {
 		r := m.must(&storagev1.Command{Advance: &storagev1.Advance{
@@ -147,7 +149,7 @@ func (j *modelJob) skipUpTo(ms int64) (skipped uint64) {
 }
 
 func (m *modelTest) reschedule(j *modelJob) {
-	update := func(want Code, s *storagev1.Schedule) {
+	update := func(want result.Code, s *storagev1.Schedule) {
 		m.expect(want, &storagev1.Command{UpdateJob: &storagev1.UpdateJob{Tenant: "t", JobId: j.id, Fields: []string{"schedule"}, Schedule: s}})
 	}
 	if j.oneShot {
@@ -158,7 +160,7 @@ func (m *modelTest) reschedule(j *modelJob) {
 		return
 	}
 	every := m.drawInterval()
-	update(OK, &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: every, AnchorMs: m.now}})
+	update(result.OK, &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: every, AnchorMs: m.now}})
 	// If the new schedule has the same occurrences, those that are due stay undecided. Otherwise the old schedule decides them.
 	if every != j.every || (m.now-j.anchor)%every != 0 {
 		m.fire(j)

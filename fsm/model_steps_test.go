@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -159,7 +159,7 @@ func (s *modelStep) readInputs() ([]string, bool) {
 
 // elementsOf reads the input of for_each.
 func elementsOf(result string) (elements []string, ok bool) {
-	if n, err := strconv.Atoi(result); err == nil && n >= 0 && n <= MaxRunItems {
+	if n, err := strconv.Atoi(result); err == nil && n >= 0 && n <= bound.MaxRunItems {
 		for i := range n {
 			elements = append(elements, strconv.Itoa(i))
 		}

@@ -7,7 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/quarantine"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -27,7 +28,7 @@ func (m *modelTest) stepTask(task *storagev1.Task, limit uint32) *storagev1.Task
 // finishTask steps a task, which may be nil, to its end. It returns the number of items done.
 func (m *modelTest) finishTask(task *storagev1.Task) int {
 	for limit := uint32(1); task != nil && !task.Finished; limit++ {
-		if limit > MaxBatch {
+		if limit > bound.MaxBatch {
 			m.t.Fatalf("the task does not end: %v", task)
 		}
 		task = m.stepTask(task, limit)
@@ -54,7 +55,7 @@ func (m *modelTest) filterTask() {
 	if m.oneIn(2) {
 		task = m.stepTask(task, 2)
 	}
-	isOpen := !InQuarantine(m.s)
+	isOpen := !quarantine.Active(m.s)
 	if kind == cancelKind && !isOpen {
 		want = m.cancelAll(jobs, dryRun)
 	} else if kind == cancelKind {
@@ -62,7 +63,7 @@ func (m *modelTest) filterTask() {
 		// In a run that has not started, a cleanup step can be leased only until the task reaches the run.
 		ready = slices.DeleteFunc(ready, func(e *modelExecution) bool { return e.cleansUp && !e.run.needsCleanup })
 		want = m.cancelAll(jobs, dryRun)
-		m.claimAtMost(MaxBatch, ready[:min(len(ready), 3)]) // moves executions behind the task's cursor
+		m.claimAtMost(bound.MaxBatch, ready[:min(len(ready), 3)]) // moves executions behind the task's cursor
 		if dryRun {
 			m.settle()
 			want -= len(slices.DeleteFunc(matched, (*modelExecution).isLive)) // the claim found them past their start deadlines

@@ -9,7 +9,9 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -26,7 +28,7 @@ func TestModel(t *testing.T) {
 		t.Repeat(map[string]func(*rapid.T){"step": m.step, "": m.check})
 	})
 	if isWholeRun {
-		used.requireCommands(t, MaxLevel)
+		used.requireCommands(t, bound.MaxLevel)
 		used.requireValues(t, storagev1.TaskKind(0), storagev1.ReleaseMode(0))
 	}
 }
@@ -55,7 +57,7 @@ type modelTest struct {
 	// index is that of the last entry, and checked that of the last comparison.
 	index, checked uint64
 	term           uint64
-	effects        Effects
+	effects        result.Effects
 	events         *replay
 	used           coverage
 	copier         copier
@@ -91,18 +93,18 @@ type modelTest struct {
 
 	// hasChildren lets handlers start children.
 	hasChildren bool
-	journals    map[Identity]*modelJournal
+	journals    map[keys.Identity]*modelJournal
 }
 
 func newModelTest(t *rapid.T, used coverage) *modelTest {
 	s := newMemState()
 	m := &modelTest{
-		t: t, s: s, m: Open(1, s), events: newReplay(), used: used, shard: 1, level: MaxLevel, now: epochMS,
+		t: t, s: s, m: Open(1, s), events: newReplay(), used: used, shard: 1, level: bound.MaxLevel, now: epochMS,
 		jobs: map[string]*modelJob{}, keys: map[string]*modelJob{}, revived: map[string]*modelJob{}, audit: map[byte]modelAudit{},
-		journals: map[Identity]*modelJournal{}, reached: map[string]int{},
+		journals: map[keys.Identity]*modelJournal{}, reached: map[string]int{},
 	}
 	if m.oneIn(4) {
-		m.level = 1 + uint32(m.intN(MaxLevel-1))
+		m.level = 1 + uint32(m.intN(bound.MaxLevel-1))
 	}
 	m.leader()
 	m.must(raiseTo(m.level))
@@ -122,7 +124,7 @@ func (m *modelTest) step(*rapid.T) {
 		m.onJob(m.delete, "active", "paused", "exhausted"), m.onExecution(m.cancel, storedStates...))
 	add(1, m.onExecution(m.purge, "dead"), m.onJob(m.backfill, "active", "paused"), m.deadLetterTask, m.pauseBySettings, m.limit,
 		m.maintain, m.changeTenant, m.exactKeys)
-	if m.level < MaxLevel {
+	if m.level < bound.MaxLevel {
 		add(3, m.raiseLevel)
 	}
 	if m.level >= bound.JobFeaturesLevel {
@@ -202,23 +204,23 @@ func (m *modelTest) onExecution(action func(*modelExecution), states ...string) 
 	}
 }
 
-func (m *modelTest) apply(c *storagev1.Command) Result {
+func (m *modelTest) apply(c *storagev1.Command) result.Result {
 	m.t.Logf("at %s: %v", show(m.now), c)
 	m.index++
-	var results []Result
+	var results []result.Result
 	timers := readTimerMirror(m.s)
 	results, m.effects = m.m.Apply(m.copier.mirror(m.s), m.index, &storagev1.Entry{Term: m.term, StampMs: m.now, Commands: []*storagev1.Command{c}})
 	timers.follow(m.t, m.s, []*storagev1.Command{c}, m.effects.TimerChanges)
 	m.copier.step(m.t, m.s, 5)
 	m.events.follow(m.t, m.s)
-	if m.level == MaxLevel {
+	if m.level == bound.MaxLevel {
 		m.used.add(c, &results[0])
 	}
 	return results[0]
 }
 
 // expect applies a command, which or whose first item must get the code.
-func (m *modelTest) expect(want Code, c *storagev1.Command) Result {
+func (m *modelTest) expect(want result.Code, c *storagev1.Command) result.Result {
 	m.t.Helper()
 	r := m.apply(c)
 	got := r.Refusal
@@ -231,17 +233,17 @@ func (m *modelTest) expect(want Code, c *storagev1.Command) Result {
 	return r
 }
 
-func (m *modelTest) must(c *storagev1.Command) Result {
+func (m *modelTest) must(c *storagev1.Command) result.Result {
 	m.t.Helper()
-	return m.expect(OK, c)
+	return m.expect(result.OK, c)
 }
 
 // okIf returns the code of a command with a precondition.
-func okIf(precondition bool) Code {
+func okIf(precondition bool) result.Code {
 	if precondition {
-		return OK
+		return result.OK
 	}
-	return FailedPrecondition
+	return result.FailedPrecondition
 }
 
 func (m *modelTest) repeat() {

@@ -8,7 +8,9 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -21,7 +23,7 @@ func TestModelOfWorkflows(t *testing.T) {
 	reached := map[string]int{}
 	testtier.Check(t, func(t *rapid.T) {
 		m := newModelTest(t, coverage{})
-		m.level, m.hasWorkflows, m.reached = MaxLevel, true, reached
+		m.level, m.hasWorkflows, m.reached = bound.MaxLevel, true, reached
 		m.must(raiseTo(m.level))
 		t.Repeat(map[string]func(*rapid.T){"step": m.workflowStep, "": m.check})
 		m.finish()
@@ -135,7 +137,7 @@ func (m *modelTest) finish() {
 	m.passRetention()
 	requireNoJournalRows(m.t, m.s)
 	for _, key := range m.s.keys {
-		if slices.Contains([]byte{KindSequence, KindRun, KindStep, KindHeld, KindBlob}, key[0]) {
+		if slices.Contains([]byte{keys.KindSequence, keys.KindRun, keys.KindStep, keys.KindHeld, keys.KindBlob}, key[0]) {
 			m.t.Fatalf("the row %q has outlived all work", key)
 		}
 	}
@@ -145,14 +147,14 @@ func (m *modelTest) finish() {
 // From SafeDefaultsLevel, dead letters do not expire, so it purges them.
 func (m *modelTest) passRetention() {
 	for _, e := range m.executionsIn("dead") {
-		if m.level >= SafeDefaultsLevel && e.state == "dead" && !e.holdsPosition() {
+		if m.level >= bound.SafeDefaultsLevel && e.state == "dead" && !e.holdsPosition() {
 			m.purge(e)
 		}
 	}
 	for range 3 { // executions, their jobs, and tombstones
 		m.now += 2 * bound.DefaultDeadRetentionMS
-		for limit := uint32(1); HousekeepDue(m.s, m.now, 0); limit++ {
-			if limit > MaxBatch {
+		for limit := uint32(1); rows.HousekeepDue(m.s, m.now, 0); limit++ {
+			if limit > bound.MaxBatch {
 				m.t.Fatalf("housekeeping does not end")
 			}
 			m.must(&storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: limit}})

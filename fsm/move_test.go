@@ -6,8 +6,10 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -29,8 +31,8 @@ func changeOfQueue(queue string) *storagev1.Command {
 	return updateOfTemplate(&storagev1.Template{Queue: queue}, "queue")
 }
 
-func unfinishedMoves(r Reader) []*storagev1.Task {
-	return slices.DeleteFunc(Tasks(r), func(t *storagev1.Task) bool {
+func unfinishedMoves(r rows.Reader) []*storagev1.Task {
+	return slices.DeleteFunc(rows.Tasks(r), func(t *storagev1.Task) bool {
 		return t.Finished || t.Kind != storagev1.TaskKind_TASK_KIND_MOVE_EXECUTIONS
 	})
 }
@@ -44,7 +46,7 @@ func (r *recorder) finishMoves() {
 
 // moveBacklog changes the queue of a job with a backlog that needs a task, which random traffic does not build up.
 func (r *recorder) moveBacklog() {
-	r.createBacklog(MaxMovedExecutions+2, nil)
+	r.createBacklog(bound.MaxMovedExecutions+2, nil)
 	r.entry(changeOfQueue("q0"))
 	r.finishMoves()
 }
@@ -53,7 +55,7 @@ func (r orderingShard) expectReady(want map[string]int) {
 	r.t.Helper()
 	checkInvariants(r.t, r.s)
 	got := map[string]int{}
-	if ScanReady(r.s, nil, nil, func(ref ReadyRef) bool { got[ref.Queue]++; return true }); !maps.Equal(got, want) {
+	if query.ScanReady(r.s, nil, nil, func(ref result.ReadyRef) bool { got[ref.Queue]++; return true }); !maps.Equal(got, want) {
 		r.t.Errorf("the ready executions are %v, want %v", got, want)
 	}
 }
@@ -78,7 +80,7 @@ func TestAllUnstartedExecutionsFollowTheirJob(t *testing.T) {
 			for _, change := range test.changes {
 				r.must(change)
 			}
-			if left := LeftBehind(r.s, "t", "j"); len(left) > 0 {
+			if left := query.LeftBehind(r.s, "t", "j"); len(left) > 0 {
 				t.Errorf("%d executions are reported as left behind", len(left))
 			}
 			r.finishMoves()
@@ -89,18 +91,18 @@ func TestAllUnstartedExecutionsFollowTheirJob(t *testing.T) {
 
 func TestAMoveIsBoundedAndEndsWithItsJob(t *testing.T) {
 	r := newOrderingShard(t)
-	r.createBacklog(MaxMovedExecutions+1, nil)
+	r.createBacklog(bound.MaxMovedExecutions+1, nil)
 	r.must(changeOfQueue("b"))
 	r.deleteByID("j")
 	r.finishMoves()
-	r.expectReady(map[string]int{"b": MaxMovedExecutions, "q": 1})
+	r.expectReady(map[string]int{"b": bound.MaxMovedExecutions, "q": 1})
 }
 
 func TestAMoveFindsAnExecutionBehindALargeBacklog(t *testing.T) {
-	r, others := newOrderingShard(t), bound.MaxFindRows+MaxBatch
-	for from := 0; from < others; from += MaxBatch {
+	r, others := newOrderingShard(t), bound.MaxFindRows+bound.MaxBatch
+	for from := 0; from < others; from += bound.MaxBatch {
 		batch := &storagev1.CreateJobs{}
-		for i := range MaxBatch {
+		for i := range bound.MaxBatch {
 			batch.Items = append(batch.Items, &storagev1.CreateJob{
 				Tenant: "t", JobId: fmt.Sprintf("a%05d", from+i), Hash: []byte{1}, Schedule: &storagev1.Schedule{}, Template: &storagev1.Template{Queue: "q"},
 			})

@@ -7,20 +7,21 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // showOccurrences is a script's line: occurrences id=job from=1m to=10m all limit=3
 func showOccurrences(sc *script, out *strings.Builder, a args) {
-	q := OccurrenceQuery{
+	q := query.OccurrenceQuery{
 		Tenant: a.str("tenant", "t"), JobID: a.str("id", "job"), FromMS: a.instant("from"), ToMS: a.instant("to"),
 		AllKinds: a.has("all"), NowMS: sc.now,
 	}
 	var cursor []byte
 	for {
-		page, ok := ReadOccurrences(sc.s, q, cursor, int(a.num("limit", 100)))
+		page, ok := query.ReadOccurrences(sc.s, q, cursor, int(a.num("limit", 100)))
 		if !ok {
 			out.WriteString("no such job\n")
 			return
@@ -42,9 +43,9 @@ func showOccurrences(sc *script, out *strings.Builder, a args) {
 	}
 }
 
-func showOccurrence(o *Occurrence) string {
+func showOccurrence(o *query.Occurrence) string {
 	if e := o.Execution; e != nil {
-		text := showID(ExecutionID(e)) + " " + state(e.State)
+		text := showID(keys.ExecutionID(e)) + " " + state(e.State)
 		if e.Late {
 			text += ", late"
 		}
@@ -64,7 +65,7 @@ func TestOccurrencesAreWhole(t *testing.T) {
 		r := recordLog(seed, 300)
 		for n := range 30 {
 			for _, tenant := range []string{"t", "t-1"} {
-				seen += r.wantOccurrences(t, seed, OccurrenceQuery{Tenant: tenant, JobID: fmt.Sprintf("job-%d", n), AllKinds: n%3 > 0, NowMS: r.now})
+				seen += r.wantOccurrences(t, seed, query.OccurrenceQuery{Tenant: tenant, JobID: fmt.Sprintf("job-%d", n), AllKinds: n%3 > 0, NowMS: r.now})
 			}
 		}
 	}
@@ -73,15 +74,15 @@ func TestOccurrencesAreWhole(t *testing.T) {
 	}
 }
 
-func (r *recorder) wantOccurrences(t *testing.T, seed uint64, q OccurrenceQuery) (seen int) {
+func (r *recorder) wantOccurrences(t *testing.T, seed uint64, q query.OccurrenceQuery) (seen int) {
 	t.Helper()
-	first, ok := ReadOccurrences(quick{r.s}, q, nil, 1)
+	first, ok := query.ReadOccurrences(quick{r.s}, q, nil, 1)
 	if !ok {
 		return 0
 	}
-	read := func(q OccurrenceQuery, limit int) []Occurrence {
-		return pages(t, func(c []byte) ([]Occurrence, []byte) {
-			page, _ := ReadOccurrences(quick{r.s}, q, c, limit)
+	read := func(q query.OccurrenceQuery, limit int) []query.Occurrence {
+		return pages(t, func(c []byte) ([]query.Occurrence, []byte) {
+			page, _ := query.ReadOccurrences(quick{r.s}, q, c, limit)
 			if len(page.List) > limit {
 				t.Fatalf("seed %d, %+v: %d on a page of %d", seed, q, len(page.List), limit)
 			}
@@ -92,7 +93,7 @@ func (r *recorder) wantOccurrences(t *testing.T, seed uint64, q OccurrenceQuery)
 	if got, want := decided(all), r.decidedOf(first.Job, &q); !slices.Equal(got, want) {
 		t.Errorf("seed %d, %+v: decided are\n%v\nwant\n%v", seed, q, got, want)
 	}
-	if !slices.IsSortedFunc(all, func(a, b Occurrence) int { return int(a.FromMS - b.FromMS) }) {
+	if !slices.IsSortedFunc(all, func(a, b query.Occurrence) int { return int(a.FromMS - b.FromMS) }) {
 		t.Errorf("seed %d, %+v: not in order: %v", seed, q, shown(all))
 	}
 	if len(all) > 100 {
@@ -108,7 +109,7 @@ func (r *recorder) wantOccurrences(t *testing.T, seed uint64, q OccurrenceQuery)
 	}
 	part := q
 	part.FromMS, part.ToMS = all[len(all)/3].ToMS, all[2*len(all)/3].FromMS
-	var want []Occurrence
+	var want []query.Occurrence
 	for _, o := range all {
 		if o.ToMS >= part.FromMS && o.FromMS <= part.ToMS {
 			want = append(want, o)
@@ -122,35 +123,35 @@ func (r *recorder) wantOccurrences(t *testing.T, seed uint64, q OccurrenceQuery)
 }
 
 // decidedOf finds the decided occurrences of a job by looking at every row.
-func (r *recorder) decidedOf(j *storagev1.Job, q *OccurrenceQuery) []string {
-	var list []Occurrence
+func (r *recorder) decidedOf(j *storagev1.Job, q *query.OccurrenceQuery) []string {
+	var list []query.Occurrence
 	for _, k := range r.s.keys {
 		if ref, ok := keys.ParseEnded([]byte(k)); ok && ref.Char == keys.CharRange && ref.ID.Tenant == q.Tenant && ref.ID.JobID == q.JobID &&
 			ref.ID.Incarnation == j.Incarnation {
 			v := &storagev1.RangeVerdict{}
 			value, _ := r.s.Get([]byte(k))
 			rows.MustDecode([]byte(k), value, v.UnmarshalVT)
-			list = append(list, Occurrence{FromMS: v.FromMs, ToMS: v.ToMs, Count: v.Count, Why: v.Why, RecordedMS: v.RecordedMs})
+			list = append(list, query.Occurrence{FromMS: v.FromMs, ToMS: v.ToMs, Count: v.Count, Why: v.Why, RecordedMS: v.RecordedMs})
 		}
 		e := rows.ExecutionAt(r.s, []byte(k))
 		if e == nil || rows.IsStep(e) || e.Tenant != q.Tenant || e.JobId != q.JobID || e.Incarnation != j.Incarnation ||
 			!q.AllKinds && e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
 			continue
 		}
-		list = append(list, Occurrence{FromMS: e.NominalMs, ToMS: e.NominalMs, Count: 1, Execution: e})
+		list = append(list, query.Occurrence{FromMS: e.NominalMs, ToMS: e.NominalMs, Count: 1, Execution: e})
 	}
 	return decided(list)
 }
 
 // decided are those that have an execution or a verdict, sorted as text.
-func decided(list []Occurrence) []string {
-	list = slices.DeleteFunc(slices.Clone(list), func(o Occurrence) bool { return o.Execution == nil && o.RecordedMS == 0 })
+func decided(list []query.Occurrence) []string {
+	list = slices.DeleteFunc(slices.Clone(list), func(o query.Occurrence) bool { return o.Execution == nil && o.RecordedMS == 0 })
 	text := shown(list)
 	slices.Sort(text)
 	return text
 }
 
-func shown(list []Occurrence) (text []string) {
+func shown(list []query.Occurrence) (text []string) {
 	for i := range list {
 		text = append(text, showOccurrence(&list[i]))
 	}
@@ -178,14 +179,14 @@ func TestOccurrencesInABacklog(t *testing.T) {
 			Tenant: "t", JobId: jobID, Incarnation: 1, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMs: nominal,
 			State: storagev1.ExecutionState_EXECUTION_STATE_READY, Template: &storagev1.Template{Queue: "q", FairnessKey: spread},
 		}
-		s.Set(ReadyKey(e), rows.MustEncode(e.MarshalVT()))
+		s.Set(keys.Ready(e), rows.MustEncode(e.MarshalVT()))
 	}
 	j := &storagev1.Job{
 		Version: 1, Incarnation: 1, State: storagev1.JobState_JOB_STATE_PAUSED, CreatedMs: epochMS,
 		Schedule: &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: 1000, AnchorMs: epochMS, EndMs: epochMS}},
 		Template: &storagev1.Template{Queue: "q"}, WatermarkMs: epochMS + 1e9,
 	}
-	s.Set(JobKey("t", "mine"), rows.MustEncode(j.MarshalVT()))
+	s.Set(keys.Job("t", "mine"), rows.MustEncode(j.MarshalVT()))
 	var want []string
 	for i := range int64(60_000) {
 		put("another", epochMS+i, "")
@@ -200,7 +201,7 @@ func TestOccurrencesInABacklog(t *testing.T) {
 	var got []string
 	var cursor []byte
 	for {
-		page, _ := ReadOccurrences(quick{s}, OccurrenceQuery{Tenant: "t", JobID: "mine", NowMS: epochMS}, cursor, 100)
+		page, _ := query.ReadOccurrences(quick{s}, query.OccurrenceQuery{Tenant: "t", JobID: "mine", NowMS: epochMS}, cursor, 100)
 		for _, o := range page.List {
 			got = append(got, fmt.Sprint(o.FromMS))
 		}

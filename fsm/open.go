@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/admin"
 	"github.com/carillon-scheduler/carillon/fsm/internal/bulk"
 	"github.com/carillon-scheduler/carillon/fsm/internal/deadletters"
@@ -9,18 +10,17 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
-	"github.com/carillon-scheduler/carillon/fsm/internal/journals"
-	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
-	"github.com/carillon-scheduler/carillon/fsm/internal/quarantine"
 	"github.com/carillon-scheduler/carillon/fsm/internal/recurring"
-	"github.com/carillon-scheduler/carillon/fsm/internal/runs"
-	"github.com/carillon-scheduler/carillon/fsm/internal/sequences"
-	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
-	"github.com/carillon-scheduler/carillon/fsm/internal/undelete"
-	"github.com/carillon-scheduler/carillon/fsm/internal/usage"
 	"github.com/carillon-scheduler/carillon/fsm/internal/workflows"
+	"github.com/carillon-scheduler/carillon/fsm/journals"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
+	"github.com/carillon-scheduler/carillon/fsm/quarantine"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/runs"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
+	"github.com/carillon-scheduler/carillon/fsm/undelete"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -33,7 +33,7 @@ type Machine struct {
 	timers         *txn.Timers
 	expiry         *txn.Expiry
 	settings       *settings.Cache
-	meter          *usage.Meter
+	meter          *permits.UsageMeter
 	permits        *permits.Limiter
 	grants         *permits.Coordinator
 	monitors       *jobstore.Monitors
@@ -65,10 +65,10 @@ type Machine struct {
 }
 
 // Open loads a shard's state machine from its rows. A shard without rows is a new one.
-func Open(shard uint32, r Reader) *Machine {
-	meta := ReadMeta(r)
-	if meta.Level > MaxLevel {
-		panic(UnsupportedLevel{Shard: shard, Level: meta.Level})
+func Open(shard uint32, r rows.Reader) *Machine {
+	meta := rows.ReadMeta(r)
+	if meta.Level > bound.MaxLevel {
+		panic(rows.UnsupportedLevel{Shard: shard, Level: meta.Level})
 	}
 	m := newMachine(&txn.Tx{Shard: shard, Meta: meta})
 	m.status.Load(r)
@@ -87,14 +87,14 @@ func newMachine(tx *txn.Tx) *Machine {
 	m.timers = txn.NewTimers(tx)
 	m.expiry = txn.NewExpiry(tx)
 	m.settings = settings.NewCache()
-	m.meter = &usage.Meter{Tx: tx, Settings: m.settings}
+	m.meter = &permits.UsageMeter{Tx: tx, Settings: m.settings}
 	m.permits = &permits.Limiter{Tx: tx, Expiry: m.expiry, Settings: m.settings}
 	m.grants = &permits.Coordinator{Tx: tx, Settings: m.settings}
 	m.monitors = &jobstore.Monitors{Tx: tx}
 	records := &jobstore.Records{Tx: tx, Expiry: m.expiry}
 	payloads := &jobstore.Payloads{Tx: tx, Expiry: m.expiry, Settings: m.settings}
 	wakes := &txn.Wakes{Tx: tx, Timers: m.timers}
-	members := &sequences.Index{Tx: tx, Wakes: wakes}
+	members := &runs.Sequences{Tx: tx, Wakes: wakes}
 	m.runs = &runs.Table{Tx: tx, Expiry: m.expiry, Wakes: wakes}
 	journal := &journals.Table{Tx: tx, Expiry: m.expiry}
 	m.status = &jobstore.Status{Tx: tx, Timers: m.timers, Settings: m.settings, Runs: m.runs, Journals: journal}

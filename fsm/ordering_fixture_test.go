@@ -6,8 +6,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -19,13 +22,13 @@ func newOrderingShard(t *testing.T) orderingShard { return orderingShard{newRest
 // leaseAll fires all due timers and leases what is ready.
 func (r orderingShard) leaseAll() []*storagev1.Execution {
 	r.t.Helper()
-	for at, ok := FirstTimer(r.s); ok && at <= r.now; at, ok = FirstTimer(r.s) {
+	for at, ok := query.FirstTimer(r.s); ok && at <= r.now; at, ok = query.FirstTimer(r.s) {
 		r.must(&storagev1.Command{Advance: &storagev1.Advance{}})
 	}
 	c := &storagev1.Claim{ClaimId: "c", Worker: "w", LeaseMs: bound.HourMS}
-	ScanReady(r.s, nil, nil, func(ref ReadyRef) bool {
+	query.ScanReady(r.s, nil, nil, func(ref result.ReadyRef) bool {
 		c.Picks = append(c.Picks, ref.Key)
-		return len(c.Picks) < MaxBatch
+		return len(c.Picks) < bound.MaxBatch
 	})
 	return r.must(&storagev1.Command{Claim: c}).Leases
 }
@@ -37,7 +40,7 @@ func (r orderingShard) expectLeases(want ...string) []*storagev1.Execution {
 	var got []string
 	for _, e := range leases {
 		payload, _ := rows.Payload(r.s, e.Tenant, e.JobId, e.Incarnation, e.Template)
-		got = append(got, strings.TrimSuffix(cmp.Or(ParseStep(e.Discriminator).Name, e.JobId)+" "+string(payload), " "))
+		got = append(got, strings.TrimSuffix(cmp.Or(keys.ParseStep(e.Discriminator).Name, e.JobId)+" "+string(payload), " "))
 	}
 	if !slices.Equal(got, want) {
 		r.t.Fatalf("leased %.200q, want %.200q", got, want)
@@ -48,7 +51,7 @@ func (r orderingShard) expectLeases(want ...string) []*storagev1.Execution {
 func (r orderingShard) succeedWith(e *storagev1.Execution, output string) {
 	r.t.Helper()
 	r.must(reportCommand(&storagev1.Completion{
-		ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED, Result: []byte(output),
+		ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED, Result: []byte(output),
 	}))
 }
 
@@ -63,7 +66,7 @@ func (r orderingShard) runInOrder(want ...string) {
 
 func (r orderingShard) expectState(executionID, want string) *storagev1.Execution {
 	r.t.Helper()
-	e, _, _ := Find(r.s, executionID)
+	e, _, _ := query.Find(r.s, executionID)
 	if got := state(e.GetState()); got != want {
 		r.t.Fatalf("%s is %s (%s), want %s", executionID, got, e.GetError(), want)
 	}
@@ -71,7 +74,7 @@ func (r orderingShard) expectState(executionID, want string) *storagev1.Executio
 }
 
 func (r orderingShard) executionOf(jobID string) string {
-	found, _ := FindOneShot(r.s, "t", jobID)
+	found, _ := query.FindOneShot(r.s, "t", jobID)
 	return found.ID.String()
 }
 
@@ -80,9 +83,9 @@ func (r orderingShard) requeueByID(executionID string) {
 	r.must(&storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{executionID}}})
 }
 
-func (r orderingShard) cancelByID(executionID string) Item {
+func (r orderingShard) cancelByID(executionID string) result.Item {
 	r.t.Helper()
-	_, key, _ := Find(r.s, executionID)
+	_, key, _ := query.Find(r.s, executionID)
 	return r.must(&storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: executionID, Hint: key}}).Items[0]
 }
 

@@ -6,8 +6,11 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard/reconcile"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/shard/reconcile"
 )
 
 type readsAll struct{}
@@ -22,11 +25,11 @@ func TestRandomLogsReconcileWithoutGaps(t *testing.T) {
 	for _, seed := range fsm.Seeds(t, 5) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			entry, checked := 0, uint64(0)
-			fsm.PlayRandomLog(seed, 800, func(r fsm.Reader, nowMS int64) {
+			fsm.PlayRandomLog(seed, 800, func(r rows.Reader, nowMS int64) {
 				if entry++; entry%20 != 0 {
 					return
 				}
-				for _, j := range fsm.JobRowsFrom(r, fsm.JobRef{}, math.MaxInt) {
+				for _, j := range query.JobRowsFrom(r, keys.JobRef{}, math.MaxInt) {
 					if j.Job.Schedule.Cron != nil {
 						continue
 					}

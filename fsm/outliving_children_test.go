@@ -3,8 +3,8 @@ package fsm
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -12,7 +12,7 @@ import (
 func (r durableShard) succeedWithout(e *storagev1.Execution, lost ...uint32) {
 	r.t.Helper()
 	r.must(reportCommand(&storagev1.Completion{
-		ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED, LostChildren: lost,
+		ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED, LostChildren: lost,
 	}))
 }
 
@@ -27,7 +27,7 @@ func TestTheChildrenOfASuccessfulParentFinish(t *testing.T) {
 			r.expectStopRequest(running, false)
 			for _, child := range []*storagev1.Execution{running, r.leaseOnly()} {
 				r.succeedWith(child, "sent")
-				r.expectState(ExecutionID(child), "succeeded")
+				r.expectState(keys.ExecutionID(child), "succeeded")
 			}
 		})
 	}
@@ -52,7 +52,7 @@ func TestAChildThatFailsAfterItsParentHasSucceededIsAnOrdinaryDeadLetter(t *test
 	mail := r.leaseOnly()
 	r.report(mail, "final", 0)
 	r.expectNoRowsAfter(20*bound.DayMS, keys.KindEnded)
-	r.requeueByID(ExecutionID(mail))
+	r.requeueByID(keys.ExecutionID(mail))
 	r.succeedWith(r.leaseOnly(), "")
 }
 
@@ -87,12 +87,12 @@ func TestOnlyTheChildrenThatLostARaceAreCancelledWithASuccessfulParent(t *testin
 }
 
 func TestAChildFromBeforeTheUpgradeIsStillCancelledWithItsParent(t *testing.T) {
-	r := durableShard{orderingShard{restoredShard{newRecorder(1, SafeDefaultsLevel-1), t}}}
-	r.must(raiseTo(SafeDefaultsLevel - 1))
+	r := durableShard{orderingShard{restoredShard{newRecorder(1, bound.SafeDefaultsLevel-1), t}}}
+	r.must(raiseTo(bound.SafeDefaultsLevel - 1))
 	r.createJob("order", &storagev1.Schedule{}, nil)
 	e := r.leaseOnly()
 	old := r.write(e, durableChild("old"), "pending")
-	r.must(raiseTo(SafeDefaultsLevel))
+	r.must(raiseTo(bound.SafeDefaultsLevel))
 	r.write(e, durableChild("new"), "pending")
 	r.succeedWith(e, "")
 	r.expectState(r.executionOf(old.ChildJobId), "cancelled")

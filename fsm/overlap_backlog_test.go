@@ -4,13 +4,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // busyState is a shard that also has the given number of another tenant's leases.
 type busyState struct {
-	State
+	rows.State
 	leases int
 }
 

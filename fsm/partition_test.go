@@ -12,9 +12,13 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/partition"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/search"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -25,9 +29,9 @@ type testCluster struct {
 }
 
 func evenSlots(shards int) []uint32 {
-	slots := make([]uint32, Slots)
+	slots := make([]uint32, keys.Slots)
 	for slot := range slots {
-		slots[slot] = uint32(slot*shards/Slots) + 1
+		slots[slot] = uint32(slot*shards/keys.Slots) + 1
 	}
 	return slots
 }
@@ -35,13 +39,13 @@ func evenSlots(shards int) []uint32 {
 func newTestCluster(seed uint64, shards int) *testCluster {
 	c := &testCluster{slots: evenSlots(shards)}
 	for i := range shards {
-		c.shards = append(c.shards, newRecorder(seed*100+uint64(i), MaxLevel))
+		c.shards = append(c.shards, newRecorder(seed*100+uint64(i), bound.MaxLevel))
 	}
 	return c
 }
 
 func (c *testCluster) shardOf(tenant, jobID string) *recorder {
-	return c.shards[c.slots[Slot(tenant, jobID)]-1]
+	return c.shards[c.slots[keys.Slot(tenant, jobID)]-1]
 }
 
 // nowMS is a time after the last entry of every shard.
@@ -82,15 +86,15 @@ func (c *testCluster) run(t *testing.T, entries int) {
 // partition returns the rows of the targets. Shard n was read n milliseconds after the epoch.
 func (c *testCluster) partition(targets int, nowMicros uint64, control ...*storagev1.TenantSettings) ([]*memState, error) {
 	page := make([]*memState, targets)
-	cfg := PartitionConfig{From: c.slots, To: evenSlots(targets), BackupMS: map[uint32]int64{}, NowMicros: nowMicros}
-	cfg.Open = func(shard uint32) PartitionRows {
+	cfg := partition.Config{From: c.slots, To: evenSlots(targets), BackupMS: map[uint32]int64{}, NowMicros: nowMicros}
+	cfg.Open = func(shard uint32) partition.Rows {
 		page[shard-1] = newMemState()
 		return page[shard-1]
 	}
 	for i := range c.shards {
 		cfg.BackupMS[uint32(i+1)] = epochMS + int64(i+1)
 	}
-	p, err := NewPartition(cfg)
+	p, err := partition.New(cfg)
 	for i := 0; err == nil && i < len(c.shards); i++ {
 		c.shards[i].s.Scan(keys.StateStart, keys.StateEnd, func(key, value []byte) bool {
 			err = p.Add(uint32(i+1), key, value)
@@ -98,7 +102,7 @@ func (c *testCluster) partition(targets int, nowMicros uint64, control ...*stora
 		})
 	}
 	for i := 0; err == nil && i < len(control); i++ {
-		err = p.AddSetting(TenantKey(control[i].Name), rows.MustEncode(control[i].MarshalVT()))
+		err = p.AddSetting(keys.Tenant(control[i].Name), rows.MustEncode(control[i].MarshalVT()))
 	}
 	if err == nil {
 		_, err = p.Finish()
@@ -117,7 +121,7 @@ func (c *testCluster) restore(t *testing.T, targets int, control ...*storagev1.T
 	restored := &testCluster{slots: evenSlots(targets)}
 	for i, s := range page {
 		checkInvariants(t, s)
-		meta := ReadMeta(s)
+		meta := rows.ReadMeta(s)
 		if n := uint64(now) * 1000; meta.Fencing != n || meta.Incarnation != n || meta.History != n || meta.Quarantine.GetRestoredMs() != now {
 			t.Fatalf("restored at %d with %v", now, meta)
 		}
@@ -125,7 +129,7 @@ func (c *testCluster) restore(t *testing.T, targets int, control ...*storagev1.T
 			t.Fatalf("the figures do not begin at the restore: %v", meta)
 		}
 		meta.Quarantine = nil
-		s.Set(MetaKey(), rows.MustEncode(meta.MarshalVT()))
+		s.Set(keys.Meta(), rows.MustEncode(meta.MarshalVT()))
 		r := &recorder{
 			rng: rand.New(rand.NewPCG(c.shards[0].rng.Uint64(), 1)), s: s, m: Open(uint32(i+1), s), now: now, n: c.shards[0].n, lease: map[uint64]string{},
 		}
@@ -143,19 +147,19 @@ func (c *testCluster) contents(t *testing.T) map[string]string {
 	t.Helper()
 	all := map[string]string{}
 	for _, r := range c.shards {
-		executions, _ := ListExecutions(r.s, &storagev1.Selection{}, nil, 1<<20, 1<<20)
+		executions, _ := query.ListExecutions(r.s, &storagev1.Selection{}, nil, 1<<20, 1<<20)
 		for _, e := range executions {
 			if c.shardOf(e.Tenant, e.JobId) != r {
-				t.Fatalf("%s is in the wrong shard", ExecutionID(e))
+				t.Fatalf("%s is in the wrong shard", keys.ExecutionID(e))
 			}
 		}
 		r.s.Scan(keys.StateStart, keys.StateEnd, func(key, value []byte) bool {
 			switch kind := keys.TimerKindOf(key); {
-			case key[0] == KindLeased:
+			case key[0] == keys.KindLeased:
 				e := rows.DecodeExecution(key, value)
 				e.Fencing = 0
-				all[ExecutionID(e)] += string(rows.MustEncode(e.MarshalVT()))
-			case key[0] == KindJob:
+				all[keys.ExecutionID(e)] += string(rows.MustEncode(e.MarshalVT()))
+			case key[0] == keys.KindJob:
 				name, j := rows.PeekJob(key, value)
 				j = rows.WholeJob(r.s, key, j)
 				if c.shardOf(name.Tenant, name.JobID) != r {
@@ -167,7 +171,7 @@ func (c *testCluster) contents(t *testing.T) map[string]string {
 				all[string(key)] += string(rows.MustEncode(j.MarshalVT()))
 			case keys.IsFigures(key): // they are dropped with the events
 			case strings.IndexByte("brhdxapkqfvyz", key[0]) >= 0, bytes.HasPrefix(key, []byte("wbackfill~")), bytes.HasPrefix(key, []byte("wresume~")),
-				key[0] == KindTimer && kind != TimerLeaseEnd && kind != TimerPauseEnd:
+				key[0] == keys.KindTimer && kind != keys.TimerLeaseEnd && kind != keys.TimerPauseEnd:
 				all[string(key)] += "=" + string(value)
 			}
 			return true
@@ -248,8 +252,8 @@ func (c *testCluster) fireAll() {
 func (c *testCluster) finishTasks(t *testing.T) {
 	t.Helper()
 	for _, r := range c.shards {
-		for _, task := range Tasks(r.s) {
-			for !ReadTask(r.s, task.Id).Finished {
+		for _, task := range rows.Tasks(r.s) {
+			for !rows.ReadTask(r.s, task.Id).Finished {
 				r.entry(&storagev1.Command{StepTask: &storagev1.StepTask{Id: task.Id}})
 				checkInvariants(t, r.s)
 			}
@@ -258,7 +262,7 @@ func (c *testCluster) finishTasks(t *testing.T) {
 }
 
 func (c *testCluster) job(id string) *storagev1.Job {
-	return rows.JobAt(c.shardOf("t", id).s, JobKey("t", id))
+	return rows.JobAt(c.shardOf("t", id).s, keys.Job("t", id))
 }
 
 func TestPartitionRenumbersALeaseThatAStrictJobWaitsFor(t *testing.T) {
@@ -276,7 +280,7 @@ func TestPartitionRenumbersALeaseThatAStrictJobWaitsFor(t *testing.T) {
 	c = c.restore(t, 1)
 	r, numbers := c.shards[0], map[string]uint64{}
 	var lease *storagev1.Execution
-	ScanLeases(r.s, func(e *storagev1.Execution) bool {
+	search.ScanLeases(r.s, func(e *storagev1.Execution) bool {
 		numbers[e.JobId], lease = e.Fencing, e.CloneVT()
 		return true
 	})
@@ -284,7 +288,7 @@ func TestPartitionRenumbersALeaseThatAStrictJobWaitsFor(t *testing.T) {
 		t.Fatalf("the leases have the numbers %v, want %v", numbers, want)
 	}
 	r.entry(&storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{{
-		ExecutionId: ExecutionID(lease), Fencing: lease.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
+		ExecutionId: keys.ExecutionID(lease), Fencing: lease.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
 	}}}})
 	if live := c.job(moved).LiveMs; len(live) > 0 {
 		t.Errorf("after the lease has ended, the job still waits for %v", live)
@@ -317,7 +321,7 @@ func TestMergedDeleteTaskSparesTheJobsThatAreNewerThanItsOwnPart(t *testing.T) {
 			t.Errorf("job %s is %s", id, c.job(id).State)
 		}
 	}
-	if done := ReadTask(c.shards[0].s, "delete").DoneCount; done != uint64(len(older)) {
+	if done := rows.ReadTask(c.shards[0].s, "delete").DoneCount; done != uint64(len(older)) {
 		t.Errorf("the task counts %d jobs, want %d", done, len(older))
 	}
 }
@@ -332,8 +336,8 @@ func TestPartitionReleasesJobsWhosePauseHasEndedInAnotherShard(t *testing.T) {
 		t.Fatal("the job is not parked")
 	}
 	c = c.restore(t, 2)
-	if c.finishTasks(t); c.job(id).Parked || ReadQueue(c.shards[0].s, "q").Version != 2 {
-		t.Errorf("the job is %v, and its queue %v", c.job(id), ReadQueue(c.shards[0].s, "q"))
+	if c.finishTasks(t); c.job(id).Parked || settings.ReadQueue(c.shards[0].s, "q").Version != 2 {
+		t.Errorf("the job is %v, and its queue %v", c.job(id), settings.ReadQueue(c.shards[0].s, "q"))
 	}
 }
 
@@ -350,8 +354,8 @@ func TestPartitionLeavesAPauseTheIDOfItsOwnReleaseTask(t *testing.T) {
 	c = c.restore(t, 1)
 	c.finishTasks(t)
 	c.shards[0].entry(&storagev1.Command{PutPauseRule: &storagev1.PauseRule{Id: "r", Version: 2, Deleted: true}})
-	if c.finishTasks(t); c.job(id).Parked || len(Tasks(c.shards[0].s)) != 2 {
-		t.Errorf("the job is %v, and the tasks are %v", c.job(id), Tasks(c.shards[0].s))
+	if c.finishTasks(t); c.job(id).Parked || len(rows.Tasks(c.shards[0].s)) != 2 {
+		t.Errorf("the job is %v, and the tasks are %v", c.job(id), rows.Tasks(c.shards[0].s))
 	}
 }
 
@@ -369,12 +373,12 @@ func TestPartitionMergesCopiesOfAnAuditRecordAndNeverAddsAny(t *testing.T) {
 	for i, outcome := range []string{"", "ok"} {
 		c.shards[i].now += int64(i) // the copies expire at different times
 		c.shards[i].entry(&storagev1.Command{PutAudit: &storagev1.PutAudit{Records: []*storagev1.AuditRecord{
-			{Id: make([]byte, AuditIDBytes), AtMs: epochMS, Outcome: outcome},
+			{Id: make([]byte, bound.AuditIDBytes), AtMs: epochMS, Outcome: outcome},
 		}}})
 	}
 	var outcomes []string
 	for _, r := range c.restore(t, 1).restore(t, 4).shards {
-		err := ScanAudit(r.s, []byte{KindAudit}, []byte{KindAudit + 1}, func(_ []byte, rec *storagev1.AuditRecord) bool {
+		err := query.ScanAudit(r.s, []byte{keys.KindAudit}, []byte{keys.KindAudit + 1}, func(_ []byte, rec *storagev1.AuditRecord) bool {
 			outcomes = append(outcomes, rec.Outcome)
 			return true
 		})
@@ -388,13 +392,13 @@ func TestPartitionMergesCopiesOfAnAuditRecordAndNeverAddsAny(t *testing.T) {
 }
 
 func TestPartitionQuarantinesFromTheEarliestSourceAndRaisesTheLevel(t *testing.T) {
-	c := &testCluster{slots: evenSlots(3), shards: []*recorder{newRecorder(1, 1), newRecorder(2, 2), newRecorder(3, MaxLevel)}}
+	c := &testCluster{slots: evenSlots(3), shards: []*recorder{newRecorder(1, 1), newRecorder(2, 2), newRecorder(3, bound.MaxLevel)}}
 	page, err := c.partition(2, uint64(c.nowMS())*1000)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i, s := range page {
-		if m := ReadMeta(s); m.Quarantine.BackupMs != epochMS+int64(i+1) || m.Level != MaxLevel {
+		if m := rows.ReadMeta(s); m.Quarantine.BackupMs != epochMS+int64(i+1) || m.Level != bound.MaxLevel {
 			t.Errorf("shard %d has %v", i+1, m)
 		}
 	}
@@ -403,7 +407,7 @@ func TestPartitionQuarantinesFromTheEarliestSourceAndRaisesTheLevel(t *testing.T
 func TestPartitionRefusesATimeThatWouldNotRaiseTheCounters(t *testing.T) {
 	c := newTestCluster(1, 1).restore(t, 1)
 	issued := c.shards[0].m.Meta().Fencing
-	if _, err := c.partition(1, issued); !errors.Is(err, ErrCountersAhead) {
+	if _, err := c.partition(1, issued); !errors.Is(err, partition.ErrCountersAhead) {
 		t.Errorf("at the time of the last number: %v", err)
 	}
 	if _, err := c.partition(1, issued+1); err != nil {
@@ -417,12 +421,12 @@ func TestPartitionRefusesRowsThatItCannotPlace(t *testing.T) {
 		key, value []byte
 		says       string
 	}{
-		{JobKey("t", foreign), nil, "belongs to shard 2"},
+		{keys.Job("t", foreign), nil, "belongs to shard 2"},
 		{[]byte("jno-terminator"), nil, "corrupt row"},
 		{[]byte("zunknown\x00kind\x00"), nil, "corrupt row"},
-		{LeasedKey(1), []byte{0xff}, "corrupt row"},
-		{QueueKey("q"), nil, "corrupt row"},
-		{MetaKey(), rows.MustEncode((&storagev1.Meta{Level: MaxLevel + 1}).MarshalVT()), "needs level"},
+		{keys.Leased(1), []byte{0xff}, "corrupt row"},
+		{keys.Queue("q"), nil, "corrupt row"},
+		{keys.Meta(), rows.MustEncode((&storagev1.Meta{Level: bound.MaxLevel + 1}).MarshalVT()), "needs level"},
 	} {
 		c := newTestCluster(1, 2)
 		c.shards[0].s.Set(bad.key, bad.value)

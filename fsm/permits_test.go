@@ -6,8 +6,12 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -44,14 +48,14 @@ func newCrowd(t *testing.T, seed uint64, shards int, l *storagev1.Limits) *crowd
 		sh.m = Open(sh.id, sh.s)
 		c.shards = append(c.shards, sh)
 		sh.apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "s"}})
-		sh.apply(raiseTo(MaxLevel))
+		sh.apply(raiseTo(bound.MaxLevel))
 		sh.apply(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: l}})
 	}
 	c.coordinator = c.shards[0]
 	return c
 }
 
-func (sh *crowdShard) apply(cmd *storagev1.Command) Result {
+func (sh *crowdShard) apply(cmd *storagev1.Command) result.Result {
 	sh.index++
 	results, _ := sh.m.Apply(sh.s, sh.index, &storagev1.Entry{Term: 1, StampMs: sh.c.nowMS, Commands: []*storagev1.Command{cmd}})
 	return results[0]
@@ -79,7 +83,7 @@ func (sh *crowdShard) fill(n int) {
 // claim picks up to n of what is ready.
 func (sh *crowdShard) claim(n int) int {
 	var picks [][]byte
-	sh.s.Scan([]byte{KindReady}, []byte{KindReady + 1}, func(key, _ []byte) bool {
+	sh.s.Scan([]byte{keys.KindReady}, []byte{keys.KindReady + 1}, func(key, _ []byte) bool {
 		picks = append(picks, append([]byte(nil), key...))
 		return len(picks) < n
 	})
@@ -103,7 +107,7 @@ func (sh *crowdShard) finish() {
 	e := sh.leases[i]
 	sh.leases = append(sh.leases[:i], sh.leases[i+1:]...)
 	r := sh.apply(&storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{
-		{ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED},
+		{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED},
 	}}})
 	if r.Items[0].Refusal != nil {
 		sh.c.t.Fatal(r.Items[0].Refusal)
@@ -254,7 +258,7 @@ func TestLimitsHold(t *testing.T) {
 			}
 			c.settle(busy)
 			for _, sh := range c.shards {
-				Check(sh.s, func(v Violation) { t.Errorf("shard %d: %+v", sh.id, v) })
+				check.Shard(sh.s, func(v check.Violation) { t.Errorf("shard %d: %+v", sh.id, v) })
 				isLimited, shares := Open(sh.id, sh.s).permits.Cached()
 				if wasLimited, had := sh.m.permits.Cached(); isLimited != wasLimited || shares != had {
 					t.Errorf("shard %d reads other permits than it has", sh.id)
@@ -317,7 +321,7 @@ func TestKeyLimits(t *testing.T) {
 	if n := sh.claim(30); n != 3 {
 		t.Fatalf("%d of three keys have started after 100 ms, want one each", n)
 	}
-	Check(sh.s, func(v Violation) { t.Errorf("%+v", v) })
+	check.Shard(sh.s, func(v check.Violation) { t.Errorf("%+v", v) })
 	sh.apply(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{
 		Tenant: "t", JobId: "keyless", Hash: []byte("12345678"), Schedule: &storagev1.Schedule{AtMs: c.nowMS}, Template: &storagev1.Template{Queue: "q"},
 	}}}})
@@ -327,7 +331,7 @@ func TestKeyLimits(t *testing.T) {
 	}
 	c.nowMS += 3 * 60_000
 	sh.apply(&storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: 1000}})
-	sh.s.Scan([]byte{KindPermit}, []byte{KindPermit + 1}, func(key, _ []byte) bool {
+	sh.s.Scan([]byte{keys.KindPermit}, []byte{keys.KindPermit + 1}, func(key, _ []byte) bool {
 		t.Errorf("row %q is left", key)
 		return true
 	})
@@ -401,7 +405,7 @@ func TestAReturnedPartWaits(t *testing.T) {
 	sh.fill(10)
 	c.agree(sh)
 	sh.claim(10)
-	version := rows.Get[storagev1.Permits](sh.s, PermitKey(ofQueueLimit, "q")).Version
+	version := rows.Get[storagev1.Permits](sh.s, keys.Permits(ofQueueLimit, "q")).Version
 	for _, parts := range []uint32{0, 1} {
 		c.nowMS += 100
 		version++
@@ -474,7 +478,7 @@ func TestWhoIsOwedHasItsLeadersPart(t *testing.T) {
 		{"it has caught up", func() { here[1].Concurrency, here[1].OwedConcurrency = 12, false }, []uint32{0, 6, 0, 2, 2, 2}},
 		{"another is passed over", func() { here[2].PassedOver = true }, []uint32{0, 3, 3, 2, 2, 2}},
 		{"another is owed", func() { here[2].PassedOver, here[0].OwedConcurrency = false, true }, []uint32{6, 0, 0, 2, 2, 2}},
-		{"that is long ago", func() { here[0].OwedConcurrency, c.nowMS = false, c.nowMS+SliceMS }, []uint32{2, 2, 2, 2, 2, 2}},
+		{"that is long ago", func() { here[0].OwedConcurrency, c.nowMS = false, c.nowMS+permits.SliceMS }, []uint32{2, 2, 2, 2, 2, 2}},
 	} {
 		c.nowMS += 10
 		step.change()
@@ -491,7 +495,7 @@ func TestTheRateIsOwedByItself(t *testing.T) {
 	wants[0].Parts, wants[1].Parts, wants[1].OwedConcurrency = true, true, true
 	for _, parts := range []uint32{2, 4} {
 		has := c.deal(wants)
-		if got := GrantOf(ReadGrants(c.shards[0].s, ofQueueLimit, "q"), 2).Parts; got != parts || has[1] != 4 {
+		if got := permits.GrantOf(permits.ReadGrants(c.shards[0].s, ofQueueLimit, "q"), 2).Parts; got != parts || has[1] != 4 {
 			t.Errorf("it has %d parts and a concurrency of %d, want %d and 4", got, has[1], parts)
 		}
 		wants[1].OwedParts = true

@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -36,7 +38,7 @@ func jitteredShard(t *testing.T, level uint32, n int, overlap storagev1.Overlap)
 // nextMinute leases the occurrences of the next minute.
 func (b *budget) nextMinute() []*storagev1.Execution {
 	b.now += bound.MinuteMS
-	return b.apply(demandFor(MaxBatch)).Leases
+	return b.apply(demandFor(bound.MaxBatch)).Leases
 }
 
 func (b *budget) succeed(leases []*storagev1.Execution) {
@@ -45,12 +47,12 @@ func (b *budget) succeed(leases []*storagev1.Execution) {
 
 func TestJitteredJobsRunFromAdjacentRows(t *testing.T) {
 	const n = 100
-	b := jitteredShard(t, MaxLevel, n, storagev1.Overlap_OVERLAP_SKIP)
+	b := jitteredShard(t, bound.MaxLevel, n, storagev1.Overlap_OVERLAP_SKIP)
 	leases := b.nextMinute()
 	b.spends("fire and claim", map[string]int{"get c": n, "+c": n, "-t": n, "+t": n + 1, "+l": n, "+m": 1, "+e": 1})
 	b.succeed(leases)
 	b.spends("complete", map[string]int{"get c": n, "+c": n, "get l": n, "-l": n, "+x": n, "+m": 1, "+e": 1})
-	b.s.Scan([]byte{KindPhase}, []byte{KindPhase + 1}, func(key, _ []byte) bool {
+	b.s.Scan([]byte{keys.KindPhase}, []byte{keys.KindPhase + 1}, func(key, _ []byte) bool {
 		if job, _ := keys.JobIn(key); job.JobID != leases[0].JobId {
 			t.Fatalf("the next row is that of %s, but %s fired next", job.JobID, leases[0].JobId)
 		}
@@ -60,8 +62,8 @@ func TestJitteredJobsRunFromAdjacentRows(t *testing.T) {
 }
 
 func TestAnAdvanceFiresAFullBatchOfRecurringJobs(t *testing.T) {
-	for level, want := range map[uint32]int{2: MaxBatch / 2, bound.PhaseLevel: MaxBatch} {
-		b := jitteredShard(t, level, MaxBatch, storagev1.Overlap_OVERLAP_ALLOW)
+	for level, want := range map[uint32]int{2: bound.MaxBatch / 2, bound.PhaseLevel: bound.MaxBatch} {
+		b := jitteredShard(t, level, bound.MaxBatch, storagev1.Overlap_OVERLAP_ALLOW)
 		if got := len(b.nextMinute()); got != want {
 			t.Errorf("level %d: %d leases, want %d", level, got, want)
 		}
@@ -69,21 +71,21 @@ func TestAnAdvanceFiresAFullBatchOfRecurringJobs(t *testing.T) {
 }
 
 func TestReadersSeeTheProgressOfAJobThatMovedToAPhaseRowAfterAnUpgrade(t *testing.T) {
-	for level := uint32(1); level <= MaxLevel; level++ {
+	for level := uint32(1); level <= bound.MaxLevel; level++ {
 		b := jitteredShard(t, level, 1, storagev1.Overlap_OVERLAP_ALLOW)
 		b.succeed(b.nextMinute())
-		if has := firstRow(b.s, KindPhase, anyRow); has != (level >= bound.PhaseLevel) {
+		if has := firstRow(b.s, keys.KindPhase, anyRow); has != (level >= bound.PhaseLevel) {
 			t.Fatalf("level %d: has a phase row: %v", level, has)
 		}
-		b.apply(raiseTo(MaxLevel))
+		b.apply(raiseTo(bound.MaxLevel))
 		b.succeed(b.nextMinute())
 		b.succeed(b.nextMinute())
 		checkInvariants(t, b.s)
 
-		got, _ := GetJob(b.s, "tenant", firstJitteredJob)
-		listed, _ := ListJobs(b.s, JobQuery{Where: &storagev1.Selection{Tenant: "tenant", Queue: "queue"}}, nil, 1, 100)
-		jobs := []*storagev1.Job{got.Job, listed[0].Job, JobRowsFrom(b.s, JobRef{}, 1)[0].Job}
-		ScanCron(b.s, func(_ []byte, _ JobRef, j *storagev1.Job) bool { jobs = append(jobs, j); return true })
+		got, _ := query.GetJob(b.s, "tenant", firstJitteredJob)
+		listed, _ := query.ListJobs(b.s, query.JobQuery{Where: &storagev1.Selection{Tenant: "tenant", Queue: "queue"}}, nil, 1, 100)
+		jobs := []*storagev1.Job{got.Job, listed[0].Job, query.JobRowsFrom(b.s, keys.JobRef{}, 1)[0].Job}
+		query.ScanCron(b.s, func(_ []byte, _ keys.JobRef, j *storagev1.Job) bool { jobs = append(jobs, j); return true })
 		for i, j := range jobs {
 			if j.PhaseMs != 1 || j.Runs != 3 || j.WatermarkMs != epochMS+3*bound.MinuteMS {
 				t.Errorf("from level %d, reader %d sees %v", level, i, j)
@@ -93,7 +95,7 @@ func TestReadersSeeTheProgressOfAJobThatMovedToAPhaseRowAfterAnUpgrade(t *testin
 }
 
 func TestCronJobsCreatedTogetherRequestExpansionsInDifferentMinutes(t *testing.T) {
-	b := jitteredShard(t, MaxLevel, 24, storagev1.Overlap_OVERLAP_ALLOW)
+	b := jitteredShard(t, bound.MaxLevel, 24, storagev1.Overlap_OVERLAP_ALLOW)
 	for minute := 1; minute <= 12; minute++ {
 		b.now += bound.MinuteMS
 		b.index++
@@ -107,12 +109,12 @@ func TestCronJobsCreatedTogetherRequestExpansionsInDifferentMinutes(t *testing.T
 
 // changingReader calls change before it reads a phase row, like a store that is not a snapshot.
 type changingReader struct {
-	Reader
+	rows.Reader
 	change func()
 }
 
 func (r changingReader) Get(key []byte) ([]byte, bool) {
-	if key[0] == KindPhase {
+	if key[0] == keys.KindPhase {
 		r.change()
 	}
 	return r.Reader.Get(key)
@@ -120,20 +122,20 @@ func (r changingReader) Get(key []byte) ([]byte, bool) {
 
 func TestAJobThatLeavesItsPhaseRowDuringAReadIsNotCorrupt(t *testing.T) {
 	const paused = storagev1.JobState_JOB_STATE_PAUSED
-	b := jitteredShard(t, MaxLevel, 1, storagev1.Overlap_OVERLAP_ALLOW)
+	b := jitteredShard(t, bound.MaxLevel, 1, storagev1.Overlap_OVERLAP_ALLOW)
 	pause := &storagev1.UpdateJob{Tenant: "tenant", JobId: firstJitteredJob, Fields: []string{"state"}, State: paused}
 	r := changingReader{b.s, func() { b.apply(&storagev1.Command{UpdateJob: pause}) }}
-	if j := ReadJob(r, "tenant", firstJitteredJob); j.State != paused || len(j.Template.Payload) == 0 {
+	if j := rows.ReadJob(r, "tenant", firstJitteredJob); j.State != paused || len(j.Template.Payload) == 0 {
 		t.Errorf("read %v", j)
 	}
 }
 
 func TestAJobNeverFiresFromItsHead(t *testing.T) {
-	b := jitteredShard(t, MaxLevel, 1, storagev1.Overlap_OVERLAP_ALLOW)
-	key := keys.Phase(1, JobKey("tenant", firstJitteredJob))
+	b := jitteredShard(t, bound.MaxLevel, 1, storagev1.Overlap_OVERLAP_ALLOW)
+	key := keys.Phase(1, keys.Job("tenant", firstJitteredJob))
 	b.s.Delete(key)
 	defer func() {
-		if corrupt, _ := recover().(CorruptRow); !bytes.Equal(corrupt.Key, key) {
+		if corrupt, _ := recover().(keys.CorruptRow); !bytes.Equal(corrupt.Key, key) {
 			t.Errorf("the corrupt row is %q, want %q", corrupt.Key, key)
 		}
 	}()

@@ -5,14 +5,16 @@ import (
 	"maps"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/series"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 func countForTest(s *storagev1.Schedule, fromMS, toMS int64) (uint64, bool, error) {
-	return CountEvery(s.Every, fromMS, toMS), false, nil
+	return series.CountEvery(s.Every, fromMS, toMS), false, nil
 }
 
 // TestPreviewIsWhatResumes: what a preview says is what the resume does, by every rule, window and number of runs, of a paused job
@@ -42,7 +44,7 @@ func previewed(t *testing.T, parked bool, rule, own storagev1.CatchUp, windowMS 
 		},
 		Template: &storagev1.Template{Queue: "q"},
 	}}}})
-	pause := func(paused bool, version uint64) Result {
+	pause := func(paused bool, version uint64) result.Result {
 		if parked {
 			return sc.apply(&storagev1.Command{PutQueue: &storagev1.QueueSettings{
 				Name: "q", Paused: paused, Version: version, Pause: &storagev1.Pause{Resume: rule},
@@ -64,7 +66,7 @@ func previewed(t *testing.T, parked bool, rule, own storagev1.CatchUp, windowMS 
 	if parked {
 		asked = rule // a parked job does not know which pause will be the last to end
 	}
-	want, ok, err := PreviewResume(sc.s, "t", "j", asked, sc.now, countForTest)
+	want, ok, err := query.PreviewResume(sc.s, "t", "j", asked, sc.now, countForTest)
 	if !ok || err != nil || len(want.StoppedBy) != map[bool]int{true: 1}[parked] {
 		t.Fatalf("preview %+v, %v, %v", want, ok, err)
 	}
@@ -75,8 +77,8 @@ func previewed(t *testing.T, parked bool, rule, own storagev1.CatchUp, windowMS 
 	for range 200 {
 		sc.apply(&storagev1.Command{Advance: &storagev1.Advance{}})
 	}
-	got := ResumePreview{Skipped: map[string]uint64{}}
-	h := ReadHistory(sc.s, "t", "j", nil, 10_000)
+	got := query.ResumePreview{Skipped: map[string]uint64{}}
+	h := query.ReadHistory(sc.s, "t", "j", nil, 10_000)
 	for _, e := range h.Executions {
 		if e.NominalMs <= resumed {
 			got.Fired++
@@ -88,7 +90,7 @@ func previewed(t *testing.T, parked bool, rule, own storagev1.CatchUp, windowMS 
 	if got.Fired != want.Fired || !maps.Equal(got.Skipped, want.Skipped) {
 		t.Errorf("previewed %+v, got %+v", want, got)
 	}
-	after, _, _ := PreviewResume(sc.s, "t", "j", 0, sc.now, countForTest)
+	after, _, _ := query.PreviewResume(sc.s, "t", "j", 0, sc.now, countForTest)
 	if after.Fired != 0 || len(after.Skipped) != 0 || len(after.StoppedBy) != 0 {
 		t.Errorf("an active job would resume: %+v", after)
 	}
@@ -118,13 +120,13 @@ func TestPreviewOfOneShots(t *testing.T) {
 		{"all", 0, 0, 0, 1}, {"none", 0, 0, 0, 0}, {"all", bound.MinuteMS, 1, 0, 1}, {"none", bound.MinuteMS, 1, 0, 0},
 		{"all", 3 * bound.MinuteMS, 1, 0, 1}, {"none", 3 * bound.MinuteMS, 0, 1, 0},
 	} {
-		p, ok, err := PreviewResume(sc.s, "t", c.id, storagev1.CatchUp_CATCH_UP_NONE, epochMS+c.after, nil)
+		p, ok, err := query.PreviewResume(sc.s, "t", c.id, storagev1.CatchUp_CATCH_UP_NONE, epochMS+c.after, nil)
 		if !ok || err != nil || p.Fired != c.fired || p.Skipped[series.WhySkippedMissed] != c.skipped || p.Held != c.held ||
 			len(p.StoppedBy) != 1 || p.StoppedBy[0] != "rule:r" {
 			t.Errorf("%s after %d ms: %+v, want %+v", c.id, c.after, p, c)
 		}
 	}
-	if _, ok, _ := PreviewResume(sc.s, "t", "nobody", 0, epochMS, nil); ok {
+	if _, ok, _ := query.PreviewResume(sc.s, "t", "nobody", 0, epochMS, nil); ok {
 		t.Error("a job that there is not")
 	}
 }
@@ -146,7 +148,7 @@ func TestPreviewCountsWhatIsReady(t *testing.T) {
 		Tenant: "t", JobId: "j", Fields: []string{"state"}, State: storagev1.JobState_JOB_STATE_PAUSED,
 	}})
 	sc.apply(&storagev1.Command{TriggerJob: &storagev1.TriggerJob{Tenant: "t", JobId: "j", Discriminator: "k", Hash: []byte{1}}})
-	p, ok, err := PreviewResume(sc.s, "t", "j", 0, sc.now, countForTest)
+	p, ok, err := query.PreviewResume(sc.s, "t", "j", 0, sc.now, countForTest)
 	if !ok || err != nil || p.Held != 4 || p.More {
 		t.Errorf("three are ready and one is held: %+v, %v, %v", p, ok, err)
 	}

@@ -5,25 +5,29 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // plansOf is what reading alone says of the puts in an entry: of one that is alone in it and has no key.
-func plansOf(r Reader, e *storagev1.Entry) (plans []*Result) {
+func plansOf(r rows.Reader, e *storagev1.Entry) (plans []*result.Result) {
 	for _, c := range e.Commands {
-		if c.PutJob == nil || c.PutJob.IdempotencyKey != "" || len(e.Commands) > 1 || ReadMeta(r).Level < BaseLevel {
+		if c.PutJob == nil || c.PutJob.IdempotencyKey != "" || len(e.Commands) > 1 || rows.ReadMeta(r).Level < bound.BaseLevel {
 			plans = append(plans, nil)
 			continue
 		}
-		plan := PlanPut(r, c.PutJob, e.StampMs)
+		plan := query.PlanPut(r, c.PutJob, e.StampMs)
 		plans = append(plans, &plan)
 	}
 	return plans
 }
 
 // comparePlans holds every put of every script against what was planned.
-func comparePlans(t *testing.T, e *storagev1.Entry, plans []*Result, results []Result) {
+func comparePlans(t *testing.T, e *storagev1.Entry, plans []*result.Result, results []result.Result) {
 	t.Helper()
 	for i, plan := range plans {
 		if plan == nil {

@@ -5,10 +5,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/quarantine"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/search"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -31,15 +35,15 @@ func newRestorable(t *testing.T, seed uint64, entries int) restoredShard {
 
 // restore puts the shard in quarantine, as if it was backed up now and restored after downMS.
 func (r restoredShard) restore(downMS int64) {
-	meta := ReadMeta(r.s)
+	meta := rows.ReadMeta(r.s)
 	meta.Quarantine = &storagev1.Quarantine{BackupMs: r.now, RestoredMs: r.now + downMS}
-	r.s.Set(MetaKey(), rows.MustEncode(meta.MarshalVT()))
+	r.s.Set(keys.Meta(), rows.MustEncode(meta.MarshalVT()))
 	r.now += downMS
 	r.m = Open(1, r.s)
 }
 
 // do applies a command and checks the invariants.
-func (r restoredShard) do(cmd *storagev1.Command) Result {
+func (r restoredShard) do(cmd *storagev1.Command) result.Result {
 	r.t.Helper()
 	e := &storagev1.Entry{Term: r.term, StampMs: r.now, Commands: []*storagev1.Command{cmd}}
 	r.log = append(r.log, e)
@@ -48,10 +52,10 @@ func (r restoredShard) do(cmd *storagev1.Command) Result {
 	return results[0]
 }
 
-func (r restoredShard) must(cmd *storagev1.Command) Result {
+func (r restoredShard) must(cmd *storagev1.Command) result.Result {
 	r.t.Helper()
 	res := r.do(cmd)
-	for _, item := range append(res.Items, Item{Refusal: res.Refusal}) {
+	for _, item := range append(res.Items, result.Item{Refusal: res.Refusal}) {
 		if item.Refusal != nil {
 			r.t.Fatalf("%v: %+v", cmd, item.Refusal)
 		}
@@ -71,7 +75,7 @@ func (r restoredShard) release(mode storagev1.ReleaseMode, untilMS int64, limit 
 			r.t.Fatalf("the release does not end: %v", r.m.Meta().Quarantine)
 		}
 		r.m = Open(1, r.s)
-		if more = r.must(r.releaseStep(mode, untilMS, limit)).More; more != InQuarantine(r.s) {
+		if more = r.must(r.releaseStep(mode, untilMS, limit)).More; more != quarantine.Active(r.s) {
 			r.t.Fatalf("the step reports more=%t, but the quarantine is %v", more, r.m.Meta().Quarantine)
 		}
 	}
@@ -100,10 +104,10 @@ func (r restoredShard) fireAfter(ms int64, demand uint32) []*storagev1.Execution
 }
 
 // report ends a lease. afterMS is the delay of the next attempt.
-func (r restoredShard) report(e *storagev1.Execution, outcome string, afterMS int64) Item {
+func (r restoredShard) report(e *storagev1.Execution, outcome string, afterMS int64) result.Item {
 	r.t.Helper()
 	return r.must(reportCommand(&storagev1.Completion{
-		ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: outcomes[outcome], RetryAfterMs: afterMS, HasRetryAfter: true,
+		ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: outcomes[outcome], RetryAfterMs: afterMS, HasRetryAfter: true,
 	})).Items[0]
 }
 
@@ -117,7 +121,7 @@ func (r restoredShard) runTask(kind storagev1.TaskKind, filter *storagev1.Filter
 }
 
 func (r restoredShard) restoredDeadLetters() []*storagev1.Execution {
-	dead, _ := ListExecutions(r.s, &storagev1.Selection{
+	dead, _ := query.ListExecutions(r.s, &storagev1.Selection{
 		States: []storagev1.ExecutionState{storagev1.ExecutionState_EXECUTION_STATE_DEAD}, DeadReason: storagev1.DeadReason_DEAD_REASON_RESTORED,
 	}, nil, 1<<20, 1<<20)
 	return dead
@@ -125,7 +129,7 @@ func (r restoredShard) restoredDeadLetters() []*storagev1.Execution {
 
 // outcomes lists a job's decided occurrences, with times in seconds after the start of the test.
 func (r restoredShard) outcomes(jobID string) string {
-	page, _ := ReadOccurrences(r.s, OccurrenceQuery{Tenant: "t", JobID: jobID, NowMS: r.now}, nil, 100)
+	page, _ := query.ReadOccurrences(r.s, query.OccurrenceQuery{Tenant: "t", JobID: jobID, NowMS: r.now}, nil, 100)
 	var list []string
 	for _, o := range page.List {
 		if from := (o.FromMS - epochMS) / 1000; o.Execution != nil {
@@ -155,7 +159,7 @@ func TestNothingStartsInQuarantine(t *testing.T) {
 		before, refused := r.m.Meta().CloneVT(), 0
 		for range 200 {
 			cmd := r.command()
-			if res := r.do(cmd); res.Refusal != nil && res.Refusal.Message == QuarantineRefusal().Message {
+			if res := r.do(cmd); res.Refusal != nil && res.Refusal.Message == quarantine.Refusal().Message {
 				refused++
 			}
 		}
@@ -179,7 +183,7 @@ func TestReleasedRandomShardsNeverRunThePast(t *testing.T) {
 				r.do(r.command())
 			}
 			before, untilMS := r.m.Meta().CloneVT(), r.now
-			preview := ReleasePreview{UntilMS: untilMS, MaxRows: 1000, MaxQueues: 10}
+			preview := quarantine.ReleasePreview{UntilMS: untilMS, MaxRows: 1000, MaxQueues: 10}
 			preview.Add(r.s)
 			laterRetries := r.laterRetries(untilMS)
 			r.release(mode, untilMS, 1+uint32(seed%5))
@@ -208,7 +212,7 @@ func TestReleasedRandomShardsNeverRunThePast(t *testing.T) {
 
 // laterRetries counts the retries that are due after untilMS.
 func (r restoredShard) laterRetries(untilMS int64) (n struct{ steps, others uint64 }) {
-	rows.ScanPrefix(r.s, []byte{KindRetrying}, func(key, value []byte) bool {
+	rows.ScanPrefix(r.s, []byte{keys.KindRetrying}, func(key, value []byte) bool {
 		switch id := keys.MustIdentity(key); {
 		case rows.RetryTime(key, value) <= untilMS:
 		case id.IsStep():
@@ -222,10 +226,10 @@ func (r restoredShard) laterRetries(untilMS int64) (n struct{ steps, others uint
 }
 
 func (r restoredShard) expectNothingStartsUpTo(untilMS int64) {
-	isDueLater := map[Identity]bool{}
-	retrying, _ := ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_RETRYING), nil, 1<<20, 1<<20)
+	isDueLater := map[keys.Identity]bool{}
+	retrying, _ := query.ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_RETRYING), nil, 1<<20, 1<<20)
 	for _, e := range retrying {
-		isDueLater[IdentityOf(e)] = e.ReadyMs > untilMS && !rows.IsStep(e)
+		isDueLater[keys.IdentityOf(e)] = e.ReadyMs > untilMS && !rows.IsStep(e)
 	}
 	for range 200 {
 		r.now += 1 + r.rng.Int64N(3000)
@@ -234,10 +238,10 @@ func (r restoredShard) expectNothingStartsUpTo(untilMS int64) {
 			continue
 		}
 		r.do(cmd)
-		live, _ := ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_READY), nil, 1<<20, 1<<20)
-		ScanLeases(r.s, func(e *storagev1.Execution) bool { live = append(live, e.CloneVT()); return true })
+		live, _ := query.ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_READY), nil, 1<<20, 1<<20)
+		search.ScanLeases(r.s, func(e *storagev1.Execution) bool { live = append(live, e.CloneVT()); return true })
 		for _, e := range live {
-			if e.NominalMs+e.OffsetMs <= untilMS && !isDueLater[IdentityOf(e)] {
+			if e.NominalMs+e.OffsetMs <= untilMS && !isDueLater[keys.IdentityOf(e)] {
 				r.t.Fatalf("%v started %v, which was due by %d", cmd, e, untilMS)
 			}
 		}
@@ -251,31 +255,31 @@ func TestReleaseAsRunOnlyEndsLeases(t *testing.T) {
 		r := newRestorable(t, seed, 250)
 		r.restore(bound.HourMS)
 		before := r.m.Meta().CloneVT()
-		hasStoppingStep := map[Identity]bool{}
-		ScanLeases(r.s, func(e *storagev1.Execution) bool {
+		hasStoppingStep := map[keys.Identity]bool{}
+		search.ScanLeases(r.s, func(e *storagev1.Execution) bool {
 			if rows.IsStep(e) && e.CancelRequested {
-				hasStoppingStep[keys.RunIdentity(IdentityOf(e))] = true
+				hasStoppingStep[keys.RunIdentity(keys.IdentityOf(e))] = true
 			}
 			return true
 		})
 		// Ready steps may end with a run that has stopped, or that has asked a step to stop. The list includes held steps, which Ready does
 		// not count, so the subtraction stops at zero.
-		ready, _ := ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_READY), nil, 1<<20, 1<<20)
+		ready, _ := query.ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_READY), nil, 1<<20, 1<<20)
 		for _, e := range ready {
 			if !rows.IsStep(e) || before.Ready == 0 {
 				continue
 			}
-			if run := keys.RunIdentity(IdentityOf(e)); hasStoppingStep[run] || rows.ReadRun(r.s, &run).GetStopped() && !e.CleansUp {
+			if run := keys.RunIdentity(keys.IdentityOf(e)); hasStoppingStep[run] || rows.ReadRun(r.s, &run).GetStopped() && !e.CleansUp {
 				before.Ready--
 			}
 		}
 		r.release(asRun, r.now, 2)
 		// A strict time limit that ran out during the outage allows no further attempt. A run that had timed out, or whose step was asked
 		// to stop, fails when its leases end.
-		dead, _ := ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_DEAD), nil, 1<<20, 1<<20)
+		dead, _ := query.ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_DEAD), nil, 1<<20, 1<<20)
 		for _, e := range dead {
 			policy := spec.RetryOf(e)
-			wasStopping := strings.HasPrefix(e.Error, "run timed out") || !rows.IsStep(e) && hasStoppingStep[keys.RunIdentity(IdentityOf(e))]
+			wasStopping := strings.HasPrefix(e.Error, "run timed out") || !rows.IsStep(e) && hasStoppingStep[keys.RunIdentity(keys.IdentityOf(e))]
 			if e.FinishedMs >= r.now && (wasStopping || policy.GetStrictMaxElapsed() && policy.MaxElapsedMs <= bound.HourMS) {
 				before.Dead++
 			}
@@ -293,13 +297,13 @@ func TestRestoredLeaseRunsAgainWithoutUsingAnAttempt(t *testing.T) {
 	old := r.fireAfter(1000, 1)[0].CloneVT()
 	r.restore(bound.HourMS)
 	done := &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{
-		{ExecutionId: ExecutionID(old), Fencing: old.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED},
+		{ExecutionId: keys.ExecutionID(old), Fencing: old.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED},
 	}}}
-	if got := r.do(done).Items[0].Refusal; got == nil || got.Code != FailedPrecondition || !strings.Contains(got.Message, "carillon backup release") {
+	if got := r.do(done).Items[0].Refusal; got == nil || got.Code != result.FailedPrecondition || !strings.Contains(got.Message, "carillon backup release") {
 		t.Errorf("a completion in quarantine: %+v", got)
 	}
 	r.release(asRun, r.now, 10)
-	claim := &storagev1.Claim{ClaimId: "c2", Picks: [][]byte{ReadyKey(old)}}
+	claim := &storagev1.Claim{ClaimId: "c2", Picks: [][]byte{keys.Ready(old)}}
 	if got := r.must(&storagev1.Command{Claim: claim}).Leases; len(got) != 1 || got[0].Attempt != 1 || got[0].Fencing <= old.Fencing {
 		t.Errorf("leased %v after %v", got, old)
 	}
@@ -332,7 +336,7 @@ func TestReleaseRecordsAnOutcomeForEachOccurrence(t *testing.T) {
 		r.expectOutcomes("due", "600 "+ended)
 		r.expectOutcomes("due-paused", "600 "+ended)
 		r.expectOutcomes("later", "600 waiting")
-		if j := ReadJob(r.s, "t", "queued"); j.State != storagev1.JobState_JOB_STATE_ACTIVE || j.Failures != 0 {
+		if j := rows.ReadJob(r.s, "t", "queued"); j.State != storagev1.JobState_JOB_STATE_ACTIVE || j.Failures != 0 {
 			t.Errorf("the release counted as a failure: %v", j)
 		}
 		if q, totals := r.m.Meta().Released, r.m.Totals(); q.Executions != 3 || q.RecurringJobs != 4 || q.Occurrences != 28 ||
@@ -349,11 +353,11 @@ func TestRestoredDeadLetterCanBeRequeuedWithoutHavingStarted(t *testing.T) {
 	r.restore(bound.HourMS)
 	r.release(asDeadLetters, r.now, 10)
 	r.must(&storagev1.Command{RequeueDead: &storagev1.RequeueDead{
-		ExecutionIds: []string{ExecutionID(r.restoredDeadLetters()[0])},
+		ExecutionIds: []string{keys.ExecutionID(r.restoredDeadLetters()[0])},
 		Order:        &storagev1.DeadLetterOrder{HasPayload: true, Payload: make([]byte, 2*bound.InlinePayloadBytes)},
 	}})
 	r.fireAfter(1000, 0)
-	ready, _ := ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_READY), nil, 10, 100)
+	ready, _ := query.ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_READY), nil, 10, 100)
 	if len(ready) != 1 || ready[0].Restored {
 		t.Errorf("ready: %v; outcomes: %s", ready, r.outcomes("a"))
 	}
@@ -369,8 +373,8 @@ func TestReleaseStopsBackfillsAndRequeues(t *testing.T) {
 	r.must(&storagev1.Command{StartTask: &storagev1.StartTask{Id: "requeue", Kind: storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD}})
 	r.restore(1000)
 	r.release(asDeadLetters, r.now, 1)
-	if b := ReadTask(r.s, backfill); !b.Finished || !b.Backfill.Cancelled || b.DoneCount != 1 || !ReadTask(r.s, "requeue").Finished {
-		t.Errorf("tasks: %v", Tasks(r.s))
+	if b := rows.ReadTask(r.s, backfill); !b.Finished || !b.Backfill.Cancelled || b.DoneCount != 1 || !rows.ReadTask(r.s, "requeue").Finished {
+		t.Errorf("tasks: %v", rows.Tasks(r.s))
 	}
 }
 
@@ -402,7 +406,7 @@ func TestReleaseKeepsItsModeAndTime(t *testing.T) {
 func TestReleaseStepsAndPreviewsAreBounded(t *testing.T) {
 	r := newRestorable(t, 1, 0)
 	create := &storagev1.CreateJobs{}
-	for i := range MaxReleaseStep + 1 {
+	for i := range quarantine.MaxReleaseStep + 1 {
 		create.Items = append(create.Items, &storagev1.CreateJob{
 			Tenant: "t", JobId: fmt.Sprint(i), Hash: rows.EncodeU64(1), Schedule: &storagev1.Schedule{DelayMs: 1},
 			Template: &storagev1.Template{Queue: fmt.Sprint("q", i%3)},
@@ -410,21 +414,21 @@ func TestReleaseStepsAndPreviewsAreBounded(t *testing.T) {
 	}
 	r.must(&storagev1.Command{CreateJobs: create})
 	r.restore(1000)
-	const jobs = MaxReleaseStep + 1
+	const jobs = quarantine.MaxReleaseStep + 1
 	for _, c := range []struct {
 		rows, queues              int
 		moreJobs, moreQueueCounts bool
 	}{{jobs, 3, false, false}, {jobs - 1, 3, true, true}, {jobs, 2, false, true}} {
-		p := ReleasePreview{UntilMS: r.now, MaxRows: c.rows, MaxQueues: c.queues}
+		p := quarantine.ReleasePreview{UntilMS: r.now, MaxRows: c.rows, MaxQueues: c.queues}
 		if p.Add(r.s); p.Total.OneShotJobs != uint64(c.rows) || len(p.Queues) != c.queues || p.JobsIncomplete != c.moreJobs ||
 			p.QueuesIncomplete != c.moreQueueCounts {
 			t.Errorf("with the limits %+v: %+v", c, p)
 		}
 	}
-	if res := r.must(releaseCommand(asDeadLetters, r.now, MaxBatch)); !res.More || r.m.Meta().Dead != MaxReleaseStep {
+	if res := r.must(releaseCommand(asDeadLetters, r.now, bound.MaxBatch)); !res.More || r.m.Meta().Dead != quarantine.MaxReleaseStep {
 		t.Errorf("the first step made %d dead letters", r.m.Meta().Dead)
 	}
-	if r.release(asDeadLetters, r.now, MaxBatch); r.m.Meta().Dead != jobs {
+	if r.release(asDeadLetters, r.now, bound.MaxBatch); r.m.Meta().Dead != jobs {
 		t.Errorf("the release made %d dead letters", r.m.Meta().Dead)
 	}
 }
@@ -438,7 +442,7 @@ func TestReleaseLeavesLaterAttemptsPending(t *testing.T) {
 				r.report(r.fireAfter(0, 1)[0], outcome, delayMS)
 			}
 			r.restore(bound.HourMS)
-			p := ReleasePreview{UntilMS: r.now, MaxRows: 10, MaxQueues: 10}
+			p := quarantine.ReleasePreview{UntilMS: r.now, MaxRows: 10, MaxQueues: 10}
 			if p.Add(r.s); p.Total.Retrying != 1 || p.Queues["q"].Retrying != 1 || p.QueuesIncomplete {
 				t.Errorf("the preview is %+v", p)
 			}

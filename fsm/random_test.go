@@ -5,9 +5,12 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/series"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -31,9 +34,9 @@ func TestRandomLogs(t *testing.T) {
 	used, played, occurrences, timeouts := coverage{}, 0, 0, uint64(0)
 	for _, seed := range seeds(t, logs) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			level := uint32(MaxLevel)
+			level := uint32(bound.MaxLevel)
 			if seed%3 == 0 {
-				level = 1 + uint32(seed/3%(MaxLevel-1))
+				level = 1 + uint32(seed/3%(bound.MaxLevel-1))
 			}
 			r := newRecorder(seed, level)
 			r.history(t, storagev1.ReleaseMode(1+(seed+seed/3)%3), 100)
@@ -45,7 +48,7 @@ func TestRandomLogs(t *testing.T) {
 	if played < logs {
 		return // too few to use everything
 	}
-	used.requireCommands(t, MaxLevel)
+	used.requireCommands(t, bound.MaxLevel)
 	used.requireValues(t, storagev1.TaskKind(0), storagev1.ReleaseMode(0))
 	used.requireWorkflows(t)
 	if occurrences == 0 || timeouts == 0 {
@@ -75,7 +78,7 @@ func checkLog(t *testing.T, r *recorder, used coverage) {
 			t.Fatal("the restarted replica made other writes")
 		}
 		for k := range results {
-			if f.m.Meta().Level == MaxLevel {
+			if f.m.Meta().Level == bound.MaxLevel {
 				used.add(e.Commands[k], &results[k])
 			}
 		}
@@ -100,7 +103,7 @@ func checkLog(t *testing.T, r *recorder, used coverage) {
 
 // stoppedJobs are the recurring jobs that are stopped before an entry in which nobody touches pauses or jobs, by what they have
 // decided so far.
-type stoppedJobs map[JobRef]*storagev1.Job
+type stoppedJobs map[keys.JobRef]*storagev1.Job
 
 func watch(m *Machine, s *memState, e *storagev1.Entry) stoppedJobs {
 	jobs := stoppedJobs{}
@@ -110,10 +113,10 @@ func watch(m *Machine, s *memState, e *storagev1.Entry) stoppedJobs {
 			return jobs
 		}
 	}
-	s.Scan([]byte{KindJob}, []byte{KindJob + 1}, func(key, _ []byte) bool {
-		tenant, jobID, _ := keys.ParseJob(key, KindJob)
+	s.Scan([]byte{keys.KindJob}, []byte{keys.KindJob + 1}, func(key, _ []byte) bool {
+		tenant, jobID, _ := keys.ParseJob(key, keys.KindJob)
 		if j := rows.JobAt(s, key); !series.IsOneShot(j) && m.settings.Stopped(tenant, j) {
-			jobs[JobRef{Tenant: tenant, JobID: jobID}] = j.CloneVT()
+			jobs[keys.JobRef{Tenant: tenant, JobID: jobID}] = j.CloneVT()
 		}
 		return true
 	})
@@ -121,10 +124,10 @@ func watch(m *Machine, s *memState, e *storagev1.Entry) stoppedJobs {
 }
 
 // check checks that nothing was decided of jobs that were stopped all the while, and that nothing of them has started.
-func (jobs stoppedJobs) check(t *testing.T, m *Machine, s *memState, results []Result) {
+func (jobs stoppedJobs) check(t *testing.T, m *Machine, s *memState, results []result.Result) {
 	t.Helper()
 	for name, was := range jobs {
-		j := rows.JobAt(s, JobKey(name.Tenant, name.JobID))
+		j := rows.JobAt(s, keys.Job(name.Tenant, name.JobID))
 		if j.GetState() == storagev1.JobState_JOB_STATE_PAUSED && j.Version != was.Version {
 			continue // its pause may have reached its end time, before failures in the same entry paused it again
 		}
@@ -134,7 +137,7 @@ func (jobs stoppedJobs) check(t *testing.T, m *Machine, s *memState, results []R
 		for _, r := range results {
 			for _, e := range r.Leases {
 				if e.JobId == name.JobID && e.Tenant == name.Tenant && j != nil && m.settings.Stopped(name.Tenant, j) && !m.stoppedElsewhere(e, j) {
-					t.Errorf("%s has started, and its job is stopped", ExecutionID(e))
+					t.Errorf("%s has started, and its job is stopped", keys.ExecutionID(e))
 				}
 			}
 		}
@@ -153,18 +156,18 @@ func verdicts(t *testing.T, s *memState) int {
 		from, to int64
 		what     string
 	}
-	found := map[Identity][]span{}
-	add := func(id Identity, to int64, what string) {
-		at := Identity{Tenant: id.Tenant, JobID: id.JobID, Incarnation: id.Incarnation}
+	found := map[keys.Identity][]span{}
+	add := func(id keys.Identity, to int64, what string) {
+		at := keys.Identity{Tenant: id.Tenant, JobID: id.JobID, Incarnation: id.Incarnation}
 		found[at] = append(found[at], span{id.NominalMS, to, what})
 	}
-	executions, _ := ListExecutions(s, &storagev1.Selection{Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE}, nil, 1<<20, 1<<20)
+	executions, _ := query.ListExecutions(s, &storagev1.Selection{Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE}, nil, 1<<20, 1<<20)
 	for _, e := range executions {
 		if !e.OneShot {
-			add(IdentityOf(e), e.NominalMs, e.State.String())
+			add(keys.IdentityOf(e), e.NominalMs, e.State.String())
 		}
 	}
-	s.Scan([]byte{KindEnded}, []byte{KindEnded + 1}, func(key, value []byte) bool {
+	s.Scan([]byte{keys.KindEnded}, []byte{keys.KindEnded + 1}, func(key, value []byte) bool {
 		// What is excluded lies between the instants that fire, and so within ranges of them.
 		if ref, _ := keys.ParseEnded(key); ref.Char == keys.CharRange && ref.ID.Discriminator == "" {
 			v := &storagev1.RangeVerdict{}

@@ -1,11 +1,10 @@
 package fsm
 
 import (
-	"github.com/carillon-scheduler/carillon/fsm/internal/partition"
-	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
-	"github.com/carillon-scheduler/carillon/fsm/internal/quarantine"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/partition"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 )
 
 // BeginHistory makes a shard that may have lost part of its log continue its fencing and
@@ -15,14 +14,14 @@ import (
 //
 // The caller passes the time in microseconds, which exceeds every number issued before
 // because a shard issues fewer than a million a second. No Machine may be open on s.
-func BeginHistory(s State, floor uint64) {
-	meta := ReadMeta(s)
+func BeginHistory(s rows.State, floor uint64) {
+	meta := rows.ReadMeta(s)
 	floor = max(floor, meta.Fencing, meta.Incarnation)
 	meta.Fencing, meta.Incarnation, meta.History = floor, floor, floor
 	if meta.Split != nil && meta.Seal == nil {
 		meta.CancelledHeir, meta.Split = meta.Split.Heir, nil
 	}
-	s.Set(MetaKey(), rows.MustEncode(meta.MarshalVT()))
+	s.Set(keys.Meta(), rows.MustEncode(meta.MarshalVT()))
 	permits.Revoke(s)
 }
 
@@ -33,40 +32,10 @@ func BeginHistory(s State, floor uint64) {
 //
 // It may be repeated, and changes nothing if it returns an error, such as [ErrCountersAhead].
 // No Machine may be open on s.
-func BeginQuarantine(s State, backupMS int64, nowMicros uint64) error {
+func BeginQuarantine(s rows.State, backupMS int64, nowMicros uint64) error {
 	if err := partition.Amend(s, backupMS, nowMicros); err != nil {
 		return err
 	}
 	permits.Revoke(s)
 	return nil
 }
-
-// ErrCountersAhead means that a shard has issued fencing or incarnation numbers that are
-// not below the current time in microseconds, so the clock must be behind.
-var ErrCountersAhead = partition.ErrCountersAhead
-
-// NewPartition begins a partition. The caller passes every row of every source to Add, and
-// then calls Finish.
-func NewPartition(cfg PartitionConfig) (*Partition, error) { return partition.New(cfg) }
-
-// QuarantineRefusal returns the refusal of a command that a shard in quarantine does not
-// accept.
-func QuarantineRefusal() *Refusal { return quarantine.Refusal() }
-
-// InQuarantine reports whether a shard was restored and its release has not finished.
-func InQuarantine(r Reader) bool { return quarantine.Active(r) }
-
-// MayRunTask reports whether a shard, which may be in quarantine, starts and advances tasks of a kind.
-func MayRunTask(meta *storagev1.Meta, kind storagev1.TaskKind) bool {
-	return quarantine.MayRunTask(meta, kind)
-}
-
-// NextCronRanges returns, in order, the ranges whose counts the next step of a release can
-// use. q is the shard's quarantine.
-func NextCronRanges(r Reader, q *storagev1.Quarantine) (ranges []CronRange) {
-	return quarantine.NextCronRanges(r, q)
-}
-
-// LatestQuarantine returns a shard's quarantine if it is in one, else the one that it left
-// last, or nil if it was never restored.
-func LatestQuarantine(meta *storagev1.Meta) *storagev1.Quarantine { return quarantine.Latest(meta) }

@@ -5,7 +5,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -40,13 +42,13 @@ func (s *mixedShard) delete(n int) {
 }
 
 // expectRecurring lists the recurring jobs in pages that may each read two rows, and returns the number of pages.
-func (s *mixedShard) expectRecurring(filter JobQuery, want ...int) (pages int) {
+func (s *mixedShard) expectRecurring(filter query.JobQuery, want ...int) (pages int) {
 	s.t.Helper()
 	filter.Where.Tenant, filter.Recurring = s.tenant, true
 	var got []string
 	for cursor := []byte{}; cursor != nil; pages++ {
-		var views []JobView
-		views, cursor = ListJobs(s.s, filter, cursor, 100, 2)
+		var views []query.JobView
+		views, cursor = query.ListJobs(s.s, filter, cursor, 100, 2)
 		for _, v := range views {
 			got = append(got, v.JobID)
 		}
@@ -58,14 +60,14 @@ func (s *mixedShard) expectRecurring(filter JobQuery, want ...int) (pages int) {
 }
 
 func TestListingRecurringJobsReadsNoOneShotJobs(t *testing.T) {
-	s := newMixedShard(t, MaxLevel)
+	s := newMixedShard(t, bound.MaxLevel)
 	s.create(0, 500)
 	s.delete(200)
-	if pages := s.expectRecurring(JobQuery{Where: &storagev1.Selection{}}, 0, 100, 300, 400); pages != 2 {
+	if pages := s.expectRecurring(query.JobQuery{Where: &storagev1.Selection{}}, 0, 100, 300, 400); pages != 2 {
 		t.Errorf("four jobs took %d pages of two rows", pages)
 	}
-	s.expectRecurring(JobQuery{Where: &storagev1.Selection{IdPrefix: "job-000003"}}, 300)
-	s.expectRecurring(JobQuery{Where: &storagev1.Selection{}, State: storagev1.JobState_JOB_STATE_DELETED}, 200)
+	s.expectRecurring(query.JobQuery{Where: &storagev1.Selection{IdPrefix: "job-000003"}}, 300)
+	s.expectRecurring(query.JobQuery{Where: &storagev1.Selection{}, State: storagev1.JobState_JOB_STATE_DELETED}, 200)
 }
 
 func TestHousekeepingIndexesTheRecurringJobsOfEarlierLevels(t *testing.T) {
@@ -73,18 +75,18 @@ func TestHousekeepingIndexesTheRecurringJobsOfEarlierLevels(t *testing.T) {
 	s.create(100, 500)
 	s.apply(raiseTo(bound.RecurringIndexLevel))
 	step := &storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: 200}}
-	if !HousekeepDue(s.s, s.now, 0) || !s.apply(step).More {
+	if !rows.HousekeepDue(s.s, s.now, 0) || !s.apply(step).More {
 		t.Fatal("housekeeping does not index 500 jobs in steps of 200")
 	}
 	s.create(0, 1)
 	s.delete(100)
 	s.delete(400)
-	s.expectRecurring(JobQuery{Where: &storagev1.Selection{}}, 0, 200, 300, 500)
+	s.expectRecurring(query.JobQuery{Where: &storagev1.Selection{}}, 0, 200, 300, 500)
 
-	if !s.apply(step).More || s.apply(step).More || HousekeepDue(s.s, s.now, 0) {
+	if !s.apply(step).More || s.apply(step).More || rows.HousekeepDue(s.s, s.now, 0) {
 		t.Fatal("housekeeping did not finish with its third step")
 	}
-	if pages := s.expectRecurring(JobQuery{Where: &storagev1.Selection{}}, 0, 200, 300, 500); pages != 2 {
+	if pages := s.expectRecurring(query.JobQuery{Where: &storagev1.Selection{}}, 0, 200, 300, 500); pages != 2 {
 		t.Errorf("four jobs took %d pages of two rows", pages)
 	}
 }

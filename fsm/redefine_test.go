@@ -6,7 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -24,7 +26,7 @@ func updateOfBilling(t *storagev1.Template, fields ...string) *storagev1.Command
 
 func (r orderingShard) editBillingSteps(edit func(*storagev1.Template)) {
 	r.t.Helper()
-	view, _ := GetJob(r.s, "t", "billing")
+	view, _ := query.GetJob(r.s, "t", "billing")
 	edit(view.Job.Template)
 	r.must(updateOfBilling(&storagev1.Template{Steps: view.Job.Template.Steps}, "steps"))
 }
@@ -46,7 +48,7 @@ func TestAFanOutOverAFailedStepIsSkippedAndNotEmpty(t *testing.T) {
 	list := r.expectLeases("list")[0]
 	r.report(list, "final", 0)
 	r.runInOrder("alert")
-	if e := r.expectState(RunID(list), "dead"); e.Error != "step list failed" {
+	if e := r.expectState(query.RunID(list), "dead"); e.Error != "step list failed" {
 		t.Errorf("the run has the error %q", e.Error)
 	}
 }
@@ -66,7 +68,7 @@ func TestAFailedItemKeepsItsIdAndGetsTheAdoptedSettings(t *testing.T) {
 			t.Errorf("the requeue warns: %v", notes)
 		}
 		e := r.expectLeases(`charge "b"`)[0]
-		if IdentityOf(e) != IdentityOf(failed) || e.Template.Queue != "slow" || e.AttemptDeadlineMs != r.now+bound.HourMS || e.Template.FairnessKey != "other" {
+		if keys.IdentityOf(e) != keys.IdentityOf(failed) || e.Template.Queue != "slow" || e.AttemptDeadlineMs != r.now+bound.HourMS || e.Template.FairnessKey != "other" {
 			t.Errorf("the item ran as %v", e)
 		}
 		r.succeedWith(e, "")
@@ -90,7 +92,7 @@ func TestADefinitionThatContradictsASuccessNeedsThatStepRepeated(t *testing.T) {
 		r.expectRefusal(adoptAndRepeat(run, "chrage"), `no step "chrage"`)
 		r.must(adoptAndRepeat(run, "charge"))
 		for leases := r.leaseAll(); len(leases) > 0; leases = r.leaseAll() {
-			if name := ParseStep(leases[0].Discriminator).Name; name == "list" {
+			if name := keys.ParseStep(leases[0].Discriminator).Name; name == "list" {
 				t.Errorf("%s: step %s ran again", reason, name)
 			}
 			r.must(completeAll(leases, storagev1.Outcome_OUTCOME_SUCCEEDED))
@@ -101,22 +103,22 @@ func TestADefinitionThatContradictsASuccessNeedsThatStepRepeated(t *testing.T) {
 
 func TestAStepThatIsRemovedAndAddedAgainGetsANewId(t *testing.T) {
 	r := startBilling(t, func(c *storagev1.CreateJob) { c.Template.Steps = []*storagev1.Step{{Name: "a"}} })
-	seen := map[Identity]bool{}
+	seen := map[keys.Identity]bool{}
 	for _, next := range []string{"b", "a", "b", "a", "b"} {
 		e := r.leaseAll()[0]
-		if seen[IdentityOf(e)] {
-			t.Fatalf("%s was used twice", ExecutionID(e))
+		if seen[keys.IdentityOf(e)] {
+			t.Fatalf("%s was used twice", keys.ExecutionID(e))
 		}
-		seen[IdentityOf(e)] = true
+		seen[keys.IdentityOf(e)] = true
 		r.report(e, "final", 0)
 		r.editBillingSteps(func(t *storagev1.Template) { t.Steps[0].Name = next })
-		r.requeueByID(RunID(e))
+		r.requeueByID(query.RunID(e))
 	}
 }
 
 func TestRepeatingAWideStepLeavesItsOldItemsToRetention(t *testing.T) {
-	const items = 2 * MaxBatch
-	r := startBilling(t, func(c *storagev1.CreateJob) { c.Template.Steps[1].Parallelism = MaxParallelism })
+	const items = 2 * bound.MaxBatch
+	r := startBilling(t, func(c *storagev1.CreateJob) { c.Template.Steps[1].Parallelism = bound.MaxParallelism })
 	run := r.listItems(fmt.Sprint(items))
 	for leases := r.leaseAll(); len(leases) > 0; leases = r.leaseAll() {
 		r.must(completeAll(leases, storagev1.Outcome_OUTCOME_FAILED_FINAL))
@@ -127,7 +129,7 @@ func TestRepeatingAWideStepLeavesItsOldItemsToRetention(t *testing.T) {
 	}
 	r.listItems("1")
 	r.runInOrder("charge 0", `report {"count":1}`)
-	r.expectNoRowsAfter(5*bound.DayMS, KindRun, KindStep)
+	r.expectNoRowsAfter(5*bound.DayMS, keys.KindRun, keys.KindStep)
 }
 
 func TestTheLargePayloadsOfAnUpdatedDeadLetterSurviveAnUndeleteAndThenExpire(t *testing.T) {
@@ -139,15 +141,15 @@ func TestTheLargePayloadsOfAnUpdatedDeadLetterSurviveAnUndeleteAndThenExpire(t *
 			for _, s := range []string{"b", "c"} {
 				r.must(updateOfBilling(&storagev1.Template{Queue: s, Payload: []byte(large(s))}, "payload", "queue"))
 			}
-			r.expectRows(KindBlob, 2)
+			r.expectRows(keys.KindBlob, 2)
 			parts := r.backUp()
 			mistake(r)
 			r.undelete("RESTORED", parts...)
 			r.requeueByID(r.executionOf("billing"))
 			r.housekeepAfter(2 * bound.DefaultDeadRetentionMS)
-			r.expectRows(KindBlob, 1)
+			r.expectRows(keys.KindBlob, 1)
 			r.runInOrder(name + " " + large("c"))
-			r.expectNoRowsAfter(2*bound.DefaultDeadRetentionMS, KindBlob)
+			r.expectNoRowsAfter(2*bound.DefaultDeadRetentionMS, keys.KindBlob)
 		}
 	}
 }

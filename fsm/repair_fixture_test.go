@@ -5,7 +5,11 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -13,7 +17,7 @@ import (
 type repairShard struct{ *recorder }
 
 func newRepairShard(seed uint64, entries int) repairShard {
-	sh := repairShard{newRecorder(seed, MaxLevel)}
+	sh := repairShard{newRecorder(seed, bound.MaxLevel)}
 	sh.traffic(entries)
 	return sh
 }
@@ -31,7 +35,7 @@ var healthyShards = func() (shards []func() repairShard) {
 			}
 			sh := repairShard{newRecorder(seed, 1)}
 			sh.traffic(150)
-			sh.do(raiseTo(MaxLevel))
+			sh.do(raiseTo(bound.MaxLevel))
 			return sh
 		}))
 	}
@@ -62,24 +66,24 @@ func damagedShards(t *testing.T, n int, plant func(*memState) bool) (shards []re
 
 // reopened returns a shard that continues sh's log on the rows s, as after a restart.
 func (sh repairShard) reopened(seed uint64, s *memState) repairShard {
-	r := newRecorder(seed, MaxLevel)
+	r := newRecorder(seed, bound.MaxLevel)
 	r.s, r.m, r.now, r.term, r.n, r.log = s, Open(1, s), sh.now, sh.term, sh.n, slices.Clone(sh.log)
 	return repairShard{r}
 }
 
 func (sh repairShard) traffic(entries int) {
 	sh.play(entries)
-	if count := UsageBefore(sh.s, func() bool { return true }); count != nil {
+	if count := permits.UsageBefore(sh.s, func() bool { return true }); count != nil {
 		sh.do(&storagev1.Command{CountUsage: count})
 	}
 }
 
-func (sh repairShard) do(c *storagev1.Command) Result {
+func (sh repairShard) do(c *storagev1.Command) result.Result {
 	result, _ := sh.doWithEffects(c)
 	return result
 }
 
-func (sh repairShard) doWithEffects(c *storagev1.Command) (Result, Effects) {
+func (sh repairShard) doWithEffects(c *storagev1.Command) (result.Result, result.Effects) {
 	e := &storagev1.Entry{Term: sh.term, StampMs: sh.now, Commands: []*storagev1.Command{c}}
 	sh.log = append(sh.log, e)
 	results, effects := sh.m.Apply(sh.s, uint64(len(sh.log)), e)
@@ -88,7 +92,7 @@ func (sh repairShard) doWithEffects(c *storagev1.Command) (Result, Effects) {
 
 // commandsFor returns the commands that a node proposes for a diagnosis.
 func commandsFor(d *storagev1.Diagnosis) (commands []*storagev1.Command) {
-	for rows := range slices.Chunk(d.Rows, MaxRepairRows) {
+	for rows := range slices.Chunk(d.Rows, bound.MaxRepairRows) {
 		commands = append(commands, &storagev1.Command{Repair: &storagev1.Repair{Rows: rows}})
 	}
 	if len(commands) == 0 && d.Recount != nil {
@@ -101,7 +105,7 @@ func commandsFor(d *storagev1.Diagnosis) (commands []*storagev1.Command) {
 func (sh repairShard) repair(t *testing.T) (last *storagev1.Diagnosis, applied []*storagev1.Command) {
 	t.Helper()
 	for range 6 {
-		last = Diagnose(sh.s)
+		last = check.Diagnose(sh.s)
 		commands := commandsFor(last)
 		if len(commands) == 0 {
 			return last, applied
@@ -117,8 +121,8 @@ func (sh repairShard) repair(t *testing.T) (last *storagev1.Diagnosis, applied [
 	return nil, nil
 }
 
-func violationsOf(s *memState) (found []Violation) {
-	Check(uncounted{s}, func(v Violation) { found = append(found, v) })
+func violationsOf(s *memState) (found []check.Violation) {
+	check.Shard(uncounted{s}, func(v check.Violation) { found = append(found, v) })
 	return found
 }
 
@@ -136,14 +140,14 @@ func rowsWhere(s *memState, keep func(key, value []byte) bool) map[string]string
 // isAuthoritative selects the rows that cannot be derived. A retry's timer is left out, because a repair may move it.
 func isAuthoritative(key, _ []byte) bool {
 	switch key[0] {
-	case KindJob, KindPhase, KindBlob, KindReady, KindLeased, KindHeld, KindDead, KindEnded, KindIdempotency, KindSettings, KindAudit, KindStep:
+	case keys.KindJob, keys.KindPhase, keys.KindBlob, keys.KindReady, keys.KindLeased, keys.KindHeld, keys.KindDead, keys.KindEnded, keys.KindIdempotency, keys.KindSettings, keys.KindAudit, keys.KindStep:
 		return true
 	default:
-		return key[0] == KindTimer && keys.TimerKindOf(key) == TimerOneShot
+		return key[0] == keys.KindTimer && keys.TimerKindOf(key) == keys.TimerOneShot
 	}
 }
 
-func isNotMeta(key, _ []byte) bool { return key[0] != KindMeta }
+func isNotMeta(key, _ []byte) bool { return key[0] != keys.KindMeta }
 
 // everywhere repeats a damage until nothing is left to damage.
 func everywhere(plant func(*memState) bool) func(*memState) bool {

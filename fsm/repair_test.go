@@ -7,9 +7,11 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -24,7 +26,7 @@ type derivedDamage struct {
 
 func usageChanged(change func(*storagev1.Usage)) func(*memState) bool {
 	return func(s *memState) bool {
-		return firstRow(s, KindPermit, func(key, value []byte) bool {
+		return firstRow(s, keys.KindPermit, func(key, value []byte) bool {
 			u := &storagev1.Usage{}
 			if key[1] != keys.PermitUsage || u.UnmarshalVT(value) != nil {
 				return false
@@ -37,9 +39,9 @@ func usageChanged(change func(*storagev1.Usage)) func(*memState) bool {
 }
 
 // timerCopied stores the first timer of a kind a second time, a minute later.
-func timerCopied(kind TimerKind) func(*memState) bool {
+func timerCopied(kind keys.TimerKind) func(*memState) bool {
 	return func(s *memState) bool {
-		return firstRow(s, KindTimer, func(key, value []byte) bool {
+		return firstRow(s, keys.KindTimer, func(key, value []byte) bool {
 			t, _ := keys.ParseTimer(key)
 			return t.Kind == kind && added(append(keys.TimerStart(t.AtMS+bound.MinuteMS), key[9:]...), value)(s)
 		})
@@ -48,7 +50,7 @@ func timerCopied(kind TimerKind) func(*memState) bool {
 
 func expiryMoved(what byte) func(*memState) bool {
 	return func(s *memState) bool {
-		return firstRow(s, KindExpiry, func(key, _ []byte) bool {
+		return firstRow(s, keys.KindExpiry, func(key, _ []byte) bool {
 			if key[9] != what {
 				return false
 			}
@@ -70,51 +72,51 @@ var derivedDamages = []derivedDamage{
 	{name: "incarnation too low", plant: metaChanged(func(m *storagev1.Meta) { m.Incarnation = 0 }), stopsWhenDue: true},
 	{name: "usage too high", plant: usageChanged(func(u *storagev1.Usage) { u.PendingJobs, u.StoredBytes = u.PendingJobs+3, u.StoredBytes+99 })},
 	{name: "usage too low", plant: usageChanged(func(u *storagev1.Usage) { u.ReadyExecutions -= 2 })},
-	{name: "usage row of a tenant without a quota", plant: added(UsageKey("nobody"), nil)},
+	{name: "usage row of a tenant without a quota", plant: added(keys.Usage("nobody"), nil)},
 
-	{name: "recurring timers missing", plant: everywhere(without(KindTimer, timerOf(TimerRecurring)))},
-	{name: "recurring timer at the wrong time", plant: timerMoved(TimerRecurring), stopsWhenDue: true},
-	{name: "recurring timer stored twice", plant: timerCopied(TimerRecurring), stopsWhenDue: true},
-	{name: "recurring timer of no job", plant: added(keys.JobTimer(bound.MaxInstantMS, TimerRecurring, "t", "nobody"), []byte("q0"))},
+	{name: "recurring timers missing", plant: everywhere(without(keys.KindTimer, timerOf(keys.TimerRecurring)))},
+	{name: "recurring timer at the wrong time", plant: timerMoved(keys.TimerRecurring), stopsWhenDue: true},
+	{name: "recurring timer stored twice", plant: timerCopied(keys.TimerRecurring), stopsWhenDue: true},
+	{name: "recurring timer of no job", plant: added(keys.JobTimer(bound.MaxInstantMS, keys.TimerRecurring, "t", "nobody"), []byte("q0"))},
 	{name: "recurring timer of the wrong queue", plant: func(s *memState) bool {
-		return firstRow(s, KindTimer, func(key, _ []byte) bool {
-			return keys.TimerKindOf(key) == TimerRecurring && added(key, []byte("other"))(s)
+		return firstRow(s, keys.KindTimer, func(key, _ []byte) bool {
+			return keys.TimerKindOf(key) == keys.TimerRecurring && added(key, []byte("other"))(s)
 		})
 	}},
-	{name: "expansion timers missing", plant: everywhere(without(KindTimer, timerOf(TimerExpand)))},
-	{name: "expansion timer at the wrong time", plant: timerMoved(TimerExpand), stopsWhenDue: true},
-	{name: "resume timers missing", plant: everywhere(without(KindTimer, timerOf(TimerResume)))},
-	{name: "resume timer at the wrong time", plant: timerMoved(TimerResume), stopsWhenDue: true},
-	{name: "pause timers missing", plant: everywhere(without(KindTimer, timerOf(TimerPauseEnd)))},
-	{name: "pause timer at the wrong time", plant: timerMoved(TimerPauseEnd), stopsWhenDue: true},
+	{name: "expansion timers missing", plant: everywhere(without(keys.KindTimer, timerOf(keys.TimerExpand)))},
+	{name: "expansion timer at the wrong time", plant: timerMoved(keys.TimerExpand), stopsWhenDue: true},
+	{name: "resume timers missing", plant: everywhere(without(keys.KindTimer, timerOf(keys.TimerResume)))},
+	{name: "resume timer at the wrong time", plant: timerMoved(keys.TimerResume), stopsWhenDue: true},
+	{name: "pause timers missing", plant: everywhere(without(keys.KindTimer, timerOf(keys.TimerPauseEnd)))},
+	{name: "pause timer at the wrong time", plant: timerMoved(keys.TimerPauseEnd), stopsWhenDue: true},
 	{name: "pause timer of no pause", plant: added(keys.PauseTimer(bound.MaxInstantMS, keys.ScopeRule, "nobody"), nil)},
-	{name: "start deadline timers missing", plant: everywhere(without(KindTimer, timerOf(TimerStartDeadline)))},
-	{name: "retry at the wrong time", plant: timerMoved(TimerRetry), stopsWhenDue: true},
-	{name: "retry index missing", plant: everywhere(without(KindRetrying, anyRow))},
-	{name: "parked rows missing", plant: everywhere(without(KindParked, anyRow))},
-	{name: "parked row of no job", plant: added(ParkedKey("t", "nobody"), nil), stopsWhenDue: true},
+	{name: "start deadline timers missing", plant: everywhere(without(keys.KindTimer, timerOf(keys.TimerStartDeadline)))},
+	{name: "retry at the wrong time", plant: timerMoved(keys.TimerRetry), stopsWhenDue: true},
+	{name: "retry index missing", plant: everywhere(without(keys.KindRetrying, anyRow))},
+	{name: "parked rows missing", plant: everywhere(without(keys.KindParked, anyRow))},
+	{name: "parked row of no job", plant: added(keys.Parked("t", "nobody"), nil), stopsWhenDue: true},
 	{name: "low-water mark above the timers", plant: metaChanged(func(m *storagev1.Meta) { m.LowWaterMs = bound.MaxInstantMS })},
 
-	{name: "lease timers missing", plant: everywhere(without(KindTimer, timerOf(TimerLeaseEnd)))},
+	{name: "lease timers missing", plant: everywhere(without(keys.KindTimer, timerOf(keys.TimerLeaseEnd)))},
 	{name: "lease timer years late", plant: leaseTimer(func(s *memState, t keys.Timer, value []byte) {
 		s.Set(keys.LeaseTimer(bound.MaxInstantMS, t.First), value)
 	})},
 	{name: "extra lease timer years late", plant: func(s *memState) bool {
-		return added(keys.LeaseTimer(bound.MaxInstantMS, 0), rows.EncodeU64(ReadMeta(s).Fencing))(s)
+		return added(keys.LeaseTimer(bound.MaxInstantMS, 0), rows.EncodeU64(rows.ReadMeta(s).Fencing))(s)
 	}},
 
-	{name: "expiry of idempotency records missing", plant: everywhere(without(KindExpiry, expiryOf(keys.ExpireRecord)))},
-	{name: "expiry of dead letters missing", plant: everywhere(without(KindExpiry, expiryOf(keys.ExpireDead)))},
-	{name: "expiry of deleted jobs missing", plant: everywhere(without(KindExpiry, expiryOf(keys.ExpireJob)))},
-	{name: "expiry of tasks missing", plant: everywhere(without(KindExpiry, expiryOf(keys.ExpireTask)))},
-	{name: "expiry of payloads missing", plant: everywhere(without(KindExpiry, expiryOf(keys.ExpireBlob)))},
-	{name: "expiry of logs missing", plant: everywhere(without(KindExpiry, expiryOf(keys.ExpireLog)))},
+	{name: "expiry of idempotency records missing", plant: everywhere(without(keys.KindExpiry, expiryOf(keys.ExpireRecord)))},
+	{name: "expiry of dead letters missing", plant: everywhere(without(keys.KindExpiry, expiryOf(keys.ExpireDead)))},
+	{name: "expiry of deleted jobs missing", plant: everywhere(without(keys.KindExpiry, expiryOf(keys.ExpireJob)))},
+	{name: "expiry of tasks missing", plant: everywhere(without(keys.KindExpiry, expiryOf(keys.ExpireTask)))},
+	{name: "expiry of payloads missing", plant: everywhere(without(keys.KindExpiry, expiryOf(keys.ExpireBlob)))},
+	{name: "expiry of logs missing", plant: everywhere(without(keys.KindExpiry, expiryOf(keys.ExpireLog)))},
 	{name: "expiry of a dead letter at the wrong time", plant: expiryMoved(keys.ExpireDead)},
-	{name: "expiry of no row", plant: added(keys.Expiry(bound.MaxInstantMS, keys.ExpireTask, TaskKey("none")[1:]), nil)},
-	{name: "expiry of runs missing", plant: everywhere(without(KindExpiry, expiryOf(keys.ExpireRun)))},
-	{name: "wake timers missing", plant: everywhere(without(KindTimer, timerOf(TimerWake)))},
-	{name: "rows of sequences missing", plant: everywhere(without(KindSequence, anyRow)), stopsWhenDue: true},
-	{name: "pause marker of no job", plant: added(StopKey("t", "nobody"), rows.Stop{Paused: true}.Encode())},
+	{name: "expiry of no row", plant: added(keys.Expiry(bound.MaxInstantMS, keys.ExpireTask, keys.Task("none")[1:]), nil)},
+	{name: "expiry of runs missing", plant: everywhere(without(keys.KindExpiry, expiryOf(keys.ExpireRun)))},
+	{name: "wake timers missing", plant: everywhere(without(keys.KindTimer, timerOf(keys.TimerWake)))},
+	{name: "rows of sequences missing", plant: everywhere(without(keys.KindSequence, anyRow)), stopsWhenDue: true},
+	{name: "pause marker of no job", plant: added(keys.Stop("t", "nobody"), rows.Stop{Paused: true}.Encode())},
 }
 
 func forEachDerivedDamage(t *testing.T, test func(t *testing.T, damage derivedDamage, sh repairShard)) {
@@ -130,7 +132,7 @@ func forEachDerivedDamage(t *testing.T, test func(t *testing.T, damage derivedDa
 func TestRepairDerivesDamagedRowsAgainAndLeavesAuthoritativeRowsAlone(t *testing.T) {
 	forEachDerivedDamage(t, func(t *testing.T, _ derivedDamage, sh repairShard) {
 		before := rowsWhere(sh.s, isAuthoritative)
-		if d := Diagnose(sh.s); len(d.Losses)+len(d.Withheld) > 0 {
+		if d := check.Diagnose(sh.s); len(d.Losses)+len(d.Withheld) > 0 {
 			t.Fatalf("the damage is reported as a loss: %v", d)
 		}
 		sh.repair(t)
@@ -149,10 +151,10 @@ func TestARepeatedRepairChangesNothing(t *testing.T) {
 		before := sh.s.hash()
 		for _, c := range commands {
 			r := sh.do(c)
-			if c.Repair.Recount != nil && (r.Refusal == nil || r.Refusal.Code != Moved) {
+			if c.Repair.Recount != nil && (r.Refusal == nil || r.Refusal.Code != result.Moved) {
 				t.Fatalf("a repeated recount returned %v", r.Refusal)
 			}
-			if slices.ContainsFunc(r.Items, func(item Item) bool { return !item.Duplicate }) || sh.s.hash() != before {
+			if slices.ContainsFunc(r.Items, func(item result.Item) bool { return !item.Duplicate }) || sh.s.hash() != before {
 				t.Fatalf("%v took effect twice", c)
 			}
 		}
@@ -171,7 +173,7 @@ func TestAPlanThatTrafficHasOutdatedDoesNoHarm(t *testing.T) {
 		if damage.stopsWhenDue {
 			return
 		}
-		commands := commandsFor(Diagnose(sh.s))
+		commands := commandsFor(check.Diagnose(sh.s))
 		sh.traffic(20)
 		before, rows := violationsOf(sh.s), rowsWhere(sh.s, isAuthoritative)
 		for _, c := range commands {
@@ -179,7 +181,7 @@ func TestAPlanThatTrafficHasOutdatedDoesNoHarm(t *testing.T) {
 		}
 		for _, v := range violationsOf(sh.s) {
 			// The next round recounts the usage of a restored row, and releases a parked job whose pause has ended meanwhile.
-			if v.Rule != RuleCounter && v.Key[0] != KindParked && !slices.ContainsFunc(before, func(old Violation) bool { return bytes.Equal(old.Key, v.Key) }) {
+			if v.Rule != check.RuleCounter && v.Key[0] != keys.KindParked && !slices.ContainsFunc(before, func(old check.Violation) bool { return bytes.Equal(old.Key, v.Key) }) {
 				t.Fatalf("the outdated plan caused %s", v)
 			}
 		}
@@ -196,7 +198,7 @@ func TestCountersAreCorrectedByDifferenceWhileTrafficContinues(t *testing.T) {
 		return metaChanged(func(m *storagev1.Meta) { m.Jobs += 7; m.Ready -= 1000 })(s) &&
 			usageChanged(func(u *storagev1.Usage) { u.StoredBytes += 5 })(s)
 	}) {
-		recount := Diagnose(sh.s).Recount
+		recount := check.Diagnose(sh.s).Recount
 		sh.traffic(40)
 		if r := sh.do(&storagev1.Command{Repair: &storagev1.Repair{Recount: recount}}); r.Refusal != nil {
 			t.Fatal(r.Refusal)
@@ -207,7 +209,7 @@ func TestCountersAreCorrectedByDifferenceWhileTrafficContinues(t *testing.T) {
 
 // The command trusts nothing in a plan: whichever action names a healthy row, the shard stays healthy.
 func TestRepairRechecksEveryRowThatItIsGiven(t *testing.T) {
-	rules := []string{RuleTimer, RuleLease, RuleHousekeeping, RulePayload, RuleMarker, RuleCounter, RuleOccurrence, RuleRow, "unknown"}
+	rules := []string{check.RuleTimer, check.RuleLease, check.RuleHousekeeping, check.RulePayload, check.RuleMarker, check.RuleCounter, check.RuleOccurrence, check.RuleRow, "unknown"}
 	for i, build := range healthyShards[:2] {
 		healthy := build()
 		sh := healthy.reopened(uint64(i), healthy.s.clone())
@@ -236,11 +238,11 @@ func TestRepairRechecksEveryRowThatItIsGiven(t *testing.T) {
 
 func TestRepairedTimersAreAnnouncedToTheLeader(t *testing.T) {
 	for name, plant := range map[string]func(*memState) bool{
-		"missing": everywhere(without(KindTimer, timerOf(TimerRecurring))),
+		"missing": everywhere(without(keys.KindTimer, timerOf(keys.TimerRecurring))),
 		"hidden":  metaChanged(func(m *storagev1.Meta) { m.LowWaterMs = bound.MaxInstantMS }),
 	} {
 		sh := damagedShards(t, 1, plant)[0]
-		for _, c := range commandsFor(Diagnose(sh.s)) {
+		for _, c := range commandsFor(check.Diagnose(sh.s)) {
 			if _, effects := sh.doWithEffects(c); len(effects.Timers) != len(c.Repair.Rows) || len(effects.Timers) == 0 {
 				t.Errorf("%d of %d %s timers were announced", len(effects.Timers), len(c.Repair.Rows), name)
 			}
@@ -257,10 +259,10 @@ func TestRepairReleasesJobsThatAWrongCounterHasStranded(t *testing.T) {
 	metaChanged(func(m *storagev1.Meta) { m.Parked = 0 })(sh.s)
 	sh = sh.reopened(1, sh.s)
 	sh.do(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 2}})
-	if d, _ := sh.repair(t); len(d.Losses) > 0 || len(Tasks(sh.s)) != 1 || sh.m.Meta().Parked != 3 {
-		t.Fatalf("diagnosis %v, tasks %v, meta %v", d, Tasks(sh.s), sh.m.Meta())
+	if d, _ := sh.repair(t); len(d.Losses) > 0 || len(rows.Tasks(sh.s)) != 1 || sh.m.Meta().Parked != 3 {
+		t.Fatalf("diagnosis %v, tasks %v, meta %v", d, rows.Tasks(sh.s), sh.m.Meta())
 	}
-	sh.do(&storagev1.Command{StepTask: &storagev1.StepTask{Id: Tasks(sh.s)[0].Id, Limit: 100}})
+	sh.do(&storagev1.Command{StepTask: &storagev1.StepTask{Id: rows.Tasks(sh.s)[0].Id, Limit: 100}})
 	checkInvariants(t, sh.s)
 	if parked := sh.m.Meta().Parked; parked != 0 {
 		t.Errorf("%d jobs are still parked", parked)
@@ -272,7 +274,7 @@ func TestRepairIsRefusedAtLevel1(t *testing.T) {
 	sh.traffic(50)
 	metaChanged(func(m *storagev1.Meta) { m.Jobs++ })(sh.s)
 	sh = sh.reopened(1, sh.s)
-	d, before := Diagnose(sh.s), sh.s.hash()
+	d, before := check.Diagnose(sh.s), sh.s.hash()
 	if d.Level != 1 || d.Recount == nil {
 		t.Fatalf("diagnosis: %v", d)
 	}
@@ -284,8 +286,8 @@ func TestRepairIsRefusedAtLevel1(t *testing.T) {
 }
 
 func TestRepairRefusesOversizedAndMalformedCommandsWhole(t *testing.T) {
-	sh := damagedShards(t, 1, without(KindTimer, timerOf(TimerRecurring)))[0]
-	row, before, gauges := Diagnose(sh.s).Rows[0], sh.s.hash(), len(rows.GaugesOf(sh.m.Meta()))
+	sh := damagedShards(t, 1, without(keys.KindTimer, timerOf(keys.TimerRecurring)))[0]
+	row, before, gauges := check.Diagnose(sh.s).Rows[0], sh.s.hash(), len(rows.GaugesOf(sh.m.Meta()))
 	rows := func(n int) []*storagev1.RepairRow { return slices.Repeat([]*storagev1.RepairRow{row}, n) }
 	usage := func(n int) *storagev1.Recount {
 		return &storagev1.Recount{Usage: slices.Repeat([]*storagev1.UsageCorrection{{Tenant: "nobody"}}, n)}
@@ -297,10 +299,10 @@ func TestRepairRefusesOversizedAndMalformedCommandsWhole(t *testing.T) {
 		field  string
 		repair *storagev1.Repair
 	}{
-		{"rows", &storagev1.Repair{Rows: rows(MaxRepairRows + 1)}},
+		{"rows", &storagev1.Repair{Rows: rows(bound.MaxRepairRows + 1)}},
 		{"rows", &storagev1.Repair{Rows: append(rows(1), &storagev1.RepairRow{})}},
 		{"rows", &storagev1.Repair{Rows: append(rows(1), &storagev1.RepairRow{Key: []byte("A")})}},
-		{"recount.usage", &storagev1.Repair{Rows: rows(1), Recount: usage(MaxRepairRows + 1)}},
+		{"recount.usage", &storagev1.Repair{Rows: rows(1), Recount: usage(bound.MaxRepairRows + 1)}},
 		{"recount.counters", &storagev1.Repair{Rows: rows(1), Recount: counters(1, "fencing")}},
 		{"recount.counters", &storagev1.Repair{Rows: rows(1), Recount: counters(gauges+1, "jobs")}},
 	} {
@@ -308,8 +310,8 @@ func TestRepairRefusesOversizedAndMalformedCommandsWhole(t *testing.T) {
 			t.Fatalf("refusal %v, want one of %s and no change", r, c.field)
 		}
 	}
-	r := sh.do(&storagev1.Command{Repair: &storagev1.Repair{Rows: rows(MaxRepairRows), Recount: usage(MaxRepairRows)}})
-	if r.Refusal != nil || len(r.Items) != MaxRepairRows || r.Items[0].Duplicate || !r.Items[1].Duplicate {
+	r := sh.do(&storagev1.Command{Repair: &storagev1.Repair{Rows: rows(bound.MaxRepairRows), Recount: usage(bound.MaxRepairRows)}})
+	if r.Refusal != nil || len(r.Items) != bound.MaxRepairRows || r.Items[0].Duplicate || !r.Items[1].Duplicate {
 		t.Errorf("the largest command returned %v", r)
 	}
 }
@@ -331,9 +333,9 @@ func recurringShard(n int) repairShard {
 }
 
 func TestTheLargestRepairTouchesNoMoreRowsThanAnyOtherEntry(t *testing.T) {
-	sh := recurringShard(3 * MaxRepairRows)
-	everywhere(without(KindTimer, timerOf(TimerRecurring)))(sh.s)
-	commands := commandsFor(Diagnose(sh.s))
+	sh := recurringShard(3 * bound.MaxRepairRows)
+	everywhere(without(keys.KindTimer, timerOf(keys.TimerRecurring)))(sh.s)
+	commands := commandsFor(check.Diagnose(sh.s))
 	sh.s.resetCounts()
 	sh.do(commands[0])
 	touched := 0
@@ -342,7 +344,7 @@ func TestTheLargestRepairTouchesNoMoreRowsThanAnyOtherEntry(t *testing.T) {
 			touched += n
 		}
 	}
-	if len(commands) != 3 || touched > MaxBatch {
+	if len(commands) != 3 || touched > bound.MaxBatch {
 		t.Errorf("the first of %d commands touched %d rows", len(commands), touched)
 	}
 }

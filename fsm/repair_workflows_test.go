@@ -7,9 +7,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/check"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -38,8 +40,8 @@ func newInterruptedShard(t *testing.T) orderingShard {
 func (sh repairShard) finishWork() (jobs []string) {
 	for range 10 {
 		sh.entry(&storagev1.Command{Advance: &storagev1.Advance{}}, sh.claim())
-		for _, e := range sh.dependents(KindLeased, MaxBatch) {
-			sh.do(reportCommand(&storagev1.Completion{ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED}))
+		for _, e := range sh.dependents(keys.KindLeased, bound.MaxBatch) {
+			sh.do(reportCommand(&storagev1.Completion{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED}))
 			if !rows.IsStep(e) {
 				jobs = append(jobs, e.JobId)
 			}
@@ -50,7 +52,7 @@ func (sh repairShard) finishWork() (jobs []string) {
 
 func TestNoSequenceOrRunHangsAfterAnyOfItsRowsIsLost(t *testing.T) {
 	for i, key := range newInterruptedShard(t).s.keys {
-		if !slices.Contains([]byte{KindSequence, KindRun, KindStep, KindHeld, KindReady, KindLeased}, key[0]) {
+		if !slices.Contains([]byte{keys.KindSequence, keys.KindRun, keys.KindStep, keys.KindHeld, keys.KindReady, keys.KindLeased}, key[0]) {
 			continue
 		}
 		for _, how := range []string{"lost", "unreadable", "lost and not resolved at once"} {
@@ -60,7 +62,7 @@ func TestNoSequenceOrRunHangsAfterAnyOfItsRowsIsLost(t *testing.T) {
 				if r.s.Delete([]byte(key)); how == "unreadable" {
 					r.s.Set([]byte(key), []byte{0xFF})
 				}
-				isDerived := key[0] == KindSequence && how != "unreadable"
+				isDerived := key[0] == keys.KindSequence && how != "unreadable"
 				if d, _ := sh.repair(t); isDerived != (len(d.Losses) == 0) {
 					t.Fatalf("the losses are %v", d.Losses)
 				}
@@ -69,10 +71,10 @@ func TestNoSequenceOrRunHangsAfterAnyOfItsRowsIsLost(t *testing.T) {
 					ran = sh.finishWork()
 				}
 				sh.resolve(t)
-				if ran = append(ran, sh.finishWork()...); !slices.IsSorted(ran) || len(ran) < 2 || key[0] == KindSequence && len(ran) != 3 {
+				if ran = append(ran, sh.finishWork()...); !slices.IsSorted(ran) || len(ran) < 2 || key[0] == keys.KindSequence && len(ran) != 3 {
 					t.Errorf("the sequence ran %q", ran)
 				}
-				r.expectNoRowsAfter(100*bound.DayMS, KindSequence, KindRun, KindStep, KindHeld, KindReady, KindLeased)
+				r.expectNoRowsAfter(100*bound.DayMS, keys.KindSequence, keys.KindRun, keys.KindStep, keys.KindHeld, keys.KindReady, keys.KindLeased)
 			})
 		}
 	}
@@ -81,7 +83,7 @@ func TestNoSequenceOrRunHangsAfterAnyOfItsRowsIsLost(t *testing.T) {
 func TestARunWithADamagedGraphStallsAndCanBeCancelled(t *testing.T) {
 	r := newInterruptedShard(t)
 	id := r.executionOf("run")
-	run, key, _ := Find(r.s, id)
+	run, key, _ := query.Find(r.s, id)
 	run.Template.Steps[0].After = []string{"report"}
 	r.s.Set(key, rows.EncodeNamed(run))
 	sh := repairShard{r.recorder}
@@ -93,7 +95,7 @@ func TestARunWithADamagedGraphStallsAndCanBeCancelled(t *testing.T) {
 
 func TestStepsFailIfTheResultThatTheyReadIsLost(t *testing.T) {
 	r := newInterruptedShard(t)
-	without(KindStep, func(key, _ []byte) bool { return bytes.Contains(key, []byte(".list.")) })(r.s)
+	without(keys.KindStep, func(key, _ []byte) bool { return bytes.Contains(key, []byte(".list.")) })(r.s)
 	repairShard{r.recorder}.finishWork()
 	const want = "step each failed: the result of step list is lost; step report failed: the result of step list is lost"
 	if e := r.expectState(r.executionOf("run"), "dead"); e.Error != want {
@@ -107,7 +109,7 @@ func TestARunWithoutItsProgressCannotBeRequeued(t *testing.T) {
 	sh := repairShard{r.recorder}
 	r.succeedWith(r.expectLeases("list")[0], "no list")
 	sh.finishWork()
-	without(KindRun, anyRow)(r.s)
+	without(keys.KindRun, anyRow)(r.s)
 	item := sh.do(&storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{r.executionOf("run")}}}).Items[0]
 	if item.Refusal == nil || !strings.Contains(item.Refusal.Message, "is lost") {
 		t.Errorf("the requeue returned %+v", item)
@@ -116,12 +118,12 @@ func TestARunWithoutItsProgressCannotBeRequeued(t *testing.T) {
 
 func TestARepairSeesWhatItsEntryHasDoneToARun(t *testing.T) {
 	r := newInterruptedShard(t)
-	without(KindStep, anyRow)(r.s)
-	discard, e := Diagnose(r.s).Losses[0].Row, r.dependents(KindLeased, 1)[0]
+	without(keys.KindStep, anyRow)(r.s)
+	discard, e := check.Diagnose(r.s).Losses[0].Row, r.dependents(keys.KindLeased, 1)[0]
 	// The heartbeat reads the run's row. If that stayed in memory, the completion would write it again.
 	r.entry(r.heartbeat(), &storagev1.Command{Repair: &storagev1.Repair{Rows: []*storagev1.RepairRow{discard}}},
-		reportCommand(&storagev1.Completion{ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED}))
-	if firstRow(r.s, KindRun, anyRow) {
+		reportCommand(&storagev1.Completion{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED}))
+	if firstRow(r.s, keys.KindRun, anyRow) {
 		t.Error("the discarded row is back")
 	}
 }
@@ -131,12 +133,12 @@ func TestRepairRestoresTheWakesOfSequencesAndRuns(t *testing.T) {
 		r := newInterruptedShard(t)
 		r.leaseAll()
 		done := &storagev1.Completions{}
-		for _, e := range r.dependents(KindLeased, MaxBatch) {
-			done.Items = append(done.Items, &storagev1.Completion{ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED})
+		for _, e := range r.dependents(keys.KindLeased, bound.MaxBatch) {
+			done.Items = append(done.Items, &storagev1.Completion{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED})
 		}
 		r.fullEntry(&storagev1.Command{Completions: done})
-		everywhere(without(KindTimer, timerOf(TimerWake)))(r.s)
-		changed(KindRun, func(run *storagev1.Run) bool { run.WakeMs = 0; return forgetsTime })(r.s)
+		everywhere(without(keys.KindTimer, timerOf(keys.TimerWake)))(r.s)
+		changed(keys.KindRun, func(run *storagev1.Run) bool { run.WakeMs = 0; return forgetsTime })(r.s)
 		if found := violationsOf(r.s); len(found) != 2 {
 			t.Fatalf("found %v", found)
 		}
@@ -147,10 +149,10 @@ func TestRepairRestoresTheWakesOfSequencesAndRuns(t *testing.T) {
 
 func TestLostMembersAndItemsAreFoundWithinAnyMemoryLimit(t *testing.T) {
 	r := newInterruptedShard(t)
-	everywhere(without(KindReady, anyRow))(r.s)
+	everywhere(without(keys.KindReady, anyRow))(r.s)
 	for _, limit := range []int{1, check.MaxHashes} {
 		found := map[string]int{}
-		if check.Within(r.s, limit, func(v Violation) { found[v.Rule]++ }); found[RuleSequence] != 1 || found[RuleWorkflow] != 1 {
+		if check.Within(r.s, limit, func(v check.Violation) { found[v.Rule]++ }); found[check.RuleSequence] != 1 || found[check.RuleWorkflow] != 1 {
 			t.Errorf("limit %d: found %v", limit, found)
 		}
 	}

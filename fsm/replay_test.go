@@ -3,11 +3,11 @@ package fsm
 import (
 	"maps"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/query"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/search"
-	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/search"
+	"github.com/carillon-scheduler/carillon/fsm/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -15,7 +15,7 @@ import (
 // those of the rows is what makes the log an outbox.
 type replay struct {
 	jobs       map[keys.JobIncarnation]string
-	executions map[Identity]string
+	executions map[keys.Identity]string
 	// views are the states and queues that events of level 2 have reported for jobs.
 	views map[keys.JobIncarnation]reportedJob
 	// last is the last offset's clock.
@@ -30,16 +30,16 @@ type reportedJob struct {
 }
 
 func newReplay() *replay {
-	return &replay{jobs: map[keys.JobIncarnation]string{}, executions: map[Identity]string{}, views: map[keys.JobIncarnation]reportedJob{}}
+	return &replay{jobs: map[keys.JobIncarnation]string{}, executions: map[keys.Identity]string{}, views: map[keys.JobIncarnation]reportedJob{}}
 }
 
 // follow applies the records that were added since the last call.
 func (r *replay) follow(t failer, s *memState) {
 	t.Helper()
-	if history := ReadMeta(uncounted{s}).GetHistory(); history != r.history {
+	if history := rows.ReadMeta(uncounted{s}).GetHistory(); history != r.history {
 		r.next, r.history = 0, history
 	}
-	Events(s, r.next, func(offset uint64, rec *storagev1.EventRecord) bool {
+	query.Events(s, r.next, func(offset uint64, rec *storagev1.EventRecord) bool {
 		r.apply(t, s, rec)
 		r.next = offset + 1
 		return true
@@ -60,7 +60,7 @@ func (r *replay) apply(t failer, s *memState, rec *storagev1.EventRecord) {
 func (r *replay) event(t failer, s *memState, e *storagev1.Event) {
 	t.Helper()
 	job := keys.JobIncarnation{Tenant: e.Tenant, JobID: e.JobId, Incarnation: e.Incarnation}
-	id := Identity{Tenant: e.Tenant, JobID: e.JobId, Incarnation: e.Incarnation, Kind: e.Kind, NominalMS: e.NominalMs, Discriminator: e.Discriminator}
+	id := keys.Identity{Tenant: e.Tenant, JobID: e.JobId, Incarnation: e.Incarnation, Kind: e.Kind, NominalMS: e.NominalMs, Discriminator: e.Discriminator}
 	if e.JobState != storagev1.JobState_JOB_STATE_UNSPECIFIED {
 		r.views[job] = reportedJob{e.JobState, e.Queue}
 	}
@@ -101,7 +101,7 @@ func (r *replay) event(t failer, s *memState, e *storagev1.Event) {
 		}
 		delete(r.executions, id)
 		// An event does not say whether its job is a one-shot job.
-		j := rows.JobAt(uncounted{s}, JobKey(e.Tenant, e.JobId))
+		j := rows.JobAt(uncounted{s}, keys.Job(e.Tenant, e.JobId))
 		if r.jobs[job] == "active" && e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE && j != nil && series.IsOneShot(j) {
 			r.jobs[job] = "exhausted"
 		}
@@ -119,12 +119,12 @@ func (r *replay) event(t failer, s *memState, e *storagev1.Event) {
 // compare holds the replayed states against the rows. Executions that have ended are left out: they go with retention.
 func (r *replay) compare(t failer, s *memState) {
 	t.Helper()
-	jobs, executions := map[keys.JobIncarnation]string{}, map[Identity]string{}
+	jobs, executions := map[keys.JobIncarnation]string{}, map[keys.Identity]string{}
 	for _, k := range s.keys {
 		switch k[0] {
-		case KindJob:
+		case keys.KindJob:
 			key := []byte(k)
-			tenant, jobID, _ := keys.ParseJob(key, KindJob)
+			tenant, jobID, _ := keys.ParseJob(key, keys.KindJob)
 			j := rows.JobAt(s, key)
 			job := keys.JobIncarnation{Tenant: tenant, JobID: jobID, Incarnation: j.Incarnation}
 			jobs[job] = jobState(j.State)
@@ -132,9 +132,9 @@ func (r *replay) compare(t failer, s *memState) {
 			if want := query.ViewOf(search.NewFinder(s, 0), tenant, jobID, j, false).State; ok && (reported.state != want || reported.queue == "") {
 				t.Fatalf("job %s is %v, but its events say %+v", jobID, want, reported)
 			}
-		case KindReady, KindLeased, KindHeld, KindDead, KindTimer:
+		case keys.KindReady, keys.KindLeased, keys.KindHeld, keys.KindDead, keys.KindTimer:
 			if e := rows.ExecutionAt(s, []byte(k)); e != nil && e.State != storagev1.ExecutionState_EXECUTION_STATE_WAITING {
-				executions[IdentityOf(e)] = state(e.State)
+				executions[keys.IdentityOf(e)] = state(e.State)
 			}
 		}
 	}

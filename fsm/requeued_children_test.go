@@ -5,8 +5,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -18,10 +19,10 @@ func failedShipment(t *testing.T, change func(*storagev1.CreateJob)) (r durableS
 	ship := r.leaseOnly()
 	r.report(ship, "final", 0)
 	r.report(r.leaseOnly(), "final", 0)
-	if parent = ExecutionID(e); e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP {
-		parent = RunID(e)
+	if parent = keys.ExecutionID(e); e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP {
+		parent = query.RunID(e)
 	}
-	return r, parent, ExecutionID(ship)
+	return r, parent, keys.ExecutionID(ship)
 }
 
 var kindsOfParent = map[string]func(*storagev1.CreateJob){
@@ -77,7 +78,7 @@ func TestAParentThatGathersItsChildrenWaitsForARequeuedOne(t *testing.T) {
 	r.must(reportCommand(awaitReport(e, true, "pack", "ship")))
 	children := r.leaseChildren()
 	r.report(children["ship"], "final", 0)
-	r.requeueByID(ExecutionID(children["ship"]))
+	r.requeueByID(keys.ExecutionID(children["ship"]))
 	leases := r.leaseChildren()
 	r.must(reportCommand(awaitReport(leases[""], true, "pack", "ship")))
 	r.succeedWith(children["pack"], "")
@@ -113,7 +114,7 @@ func (r durableShard) detach(child string) {
 
 func (r durableShard) expectMustSuspend(e *storagev1.Execution, want bool) {
 	r.t.Helper()
-	if got := ReadAwaitedEntries(r.s, r.expectState(ExecutionID(e), "leased"), nil, r.now).Status.MustSuspend; got != want {
+	if got := query.ReadAwaitedEntries(r.s, r.expectState(keys.ExecutionID(e), "leased"), nil, r.now).Status.MustSuspend; got != want {
 		r.t.Fatalf("the worker is asked to suspend: %t, want %t", got, want)
 	}
 }
@@ -132,7 +133,7 @@ func TestAChildThatIsRequeuedWhileItsParentLingersReportsAsToASuspendedOne(t *te
 					ship := r.leaseOnly()
 					r.report(ship, "final", 0)
 					r.expectMustSuspend(e, false)
-					r.requeueByID(ExecutionID(ship))
+					r.requeueByID(keys.ExecutionID(ship))
 					r.expectMustSuspend(e, true)
 					if progress != "ready" {
 						ship = r.leaseOnly()
@@ -159,7 +160,7 @@ func TestAStepThatWasRunningWhenAChildWasRequeuedKeepsItsFailure(t *testing.T) {
 	r.write(e, durableChild("ship"), "pending")
 	ship := r.leaseOnly()
 	r.report(ship, "final", 0)
-	r.requeueByID(ExecutionID(ship))
+	r.requeueByID(keys.ExecutionID(ship))
 	r.write(e, durableRun("refund", ""), "done")
 	r.expectMustSuspend(e, false)
 	r.report(e, "released", 0)
@@ -171,7 +172,7 @@ func TestAParentThatCannotStartAgainIsNotAskedToSuspend(t *testing.T) {
 	r.write(e, durableChild("ship"), "pending")
 	ship := r.leaseOnly()
 	r.report(ship, "final", 0)
-	r.requeueByID(ExecutionID(ship))
+	r.requeueByID(keys.ExecutionID(ship))
 	r.expectMustSuspend(e, false)
 }
 
@@ -181,11 +182,11 @@ func TestAChildIsRefusedRatherThanForgottenByItsLeasedParent(t *testing.T) {
 	children := r.leaseAll()
 	r.must(completeAll(children, storagev1.Outcome_OUTCOME_FAILED_FINAL))
 	for _, child := range children[1:] {
-		r.requeueByID(ExecutionID(child))
+		r.requeueByID(keys.ExecutionID(child))
 	}
-	r.expectRefusal(requeueWith(ExecutionID(children[0]), nil), "try again")
+	r.expectRefusal(requeueWith(keys.ExecutionID(children[0]), nil), "try again")
 	r.report(e, "released", 0)
-	r.requeueByID(ExecutionID(children[0]))
+	r.requeueByID(keys.ExecutionID(children[0]))
 }
 
 func TestTheFailedChildOfAParentThatIsOverRunsAgainOnlyIfItIsDetached(t *testing.T) {
@@ -196,7 +197,7 @@ func TestTheFailedChildOfAParentThatIsOverRunsAgainOnlyIfItIsDetached(t *testing
 		},
 		"cancelled": func(r durableShard, e *storagev1.Execution) {
 			r.suspendOn(e, durableWait("approved", 0))
-			r.cancelByID(ExecutionID(e))
+			r.cancelByID(keys.ExecutionID(e))
 		},
 		"removed": func(r durableShard, e *storagev1.Execution) {
 			r.succeedWith(e, "")
@@ -209,10 +210,10 @@ func TestTheFailedChildOfAParentThatIsOverRunsAgainOnlyIfItIsDetached(t *testing
 			ship := r.leaseOnly()
 			r.report(ship, "final", 0)
 			end(r, e)
-			r.expectRefusal(requeueWith(ExecutionID(ship), nil), "--detach")
-			r.detach(ExecutionID(ship))
+			r.expectRefusal(requeueWith(keys.ExecutionID(ship), nil), "--detach")
+			r.detach(keys.ExecutionID(ship))
 			r.report(r.leaseOnly(), "final", 0)
-			r.requeueByID(ExecutionID(ship)) // it stays detached
+			r.requeueByID(keys.ExecutionID(ship)) // it stays detached
 		})
 	}
 }
@@ -245,11 +246,11 @@ func (r durableShard) releaseUntilRejoined(parents []*storagev1.Execution) (rele
 		r.must(completeAll(parents, storagev1.Outcome_OUTCOME_RELEASED))
 		claim := &storagev1.Claim{ClaimId: "c", Worker: "w", LeaseMs: bound.HourMS}
 		for _, e := range parents {
-			_, key, _ := Find(r.s, ExecutionID(e))
+			_, key, _ := query.Find(r.s, keys.ExecutionID(e))
 			claim.Picks = append(claim.Picks, key)
 		}
 		parents = slices.DeleteFunc(r.must(&storagev1.Command{Claim: claim}).Leases, func(e *storagev1.Execution) bool {
-			if ReadAwaitedEntries(r.s, e, nil, r.now).Status.MustSuspend {
+			if query.ReadAwaitedEntries(r.s, e, nil, r.now).Status.MustSuspend {
 				return false
 			}
 			r.write(e, durableChild("child0"), "pending")
@@ -260,7 +261,7 @@ func (r durableShard) releaseUntilRejoined(parents []*storagev1.Execution) (rele
 }
 
 func TestOneEntryRejoinsABoundedNumberOfChildren(t *testing.T) {
-	const fit = MaxBatch / bound.MaxRequeuedChildren
+	const fit = bound.MaxBatch / bound.MaxRequeuedChildren
 	r, parents := parentsWithRequeuedChildren(t, fit+2, bound.MaxRequeuedChildren)
 	if got, want := r.releaseUntilRejoined(parents), []int{fit + 2, 2}; !slices.Equal(got, want) {
 		t.Errorf("the entries released %v parents, want %v", got, want)

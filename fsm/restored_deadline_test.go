@@ -3,7 +3,8 @@ package fsm
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -15,12 +16,12 @@ func restoreAfterStartDeadline(t *testing.T, level uint32, schedule *storagev1.S
 	r.fireAfter(bound.MinuteMS, 0)
 	r.restore(20_000)
 	r.release(asDeadLetters, r.now, 10)
-	r.must(raiseTo(MaxLevel))
-	return r, ExecutionID(r.restoredDeadLetters()[0])
+	r.must(raiseTo(bound.MaxLevel))
+	return r, keys.ExecutionID(r.restoredDeadLetters()[0])
 }
 
 func TestRestoredOneShotJobKeepsItsStartDeadlineForTriggers(t *testing.T) {
-	r, _ := restoreAfterStartDeadline(t, MaxLevel, &storagev1.Schedule{DelayMs: bound.MinuteMS})
+	r, _ := restoreAfterStartDeadline(t, bound.MaxLevel, &storagev1.Schedule{DelayMs: bound.MinuteMS})
 	r.must(&storagev1.Command{TriggerJob: &storagev1.TriggerJob{Tenant: "t", JobId: "a", Discriminator: "d", Hash: []byte{1}}})
 	if ready := r.m.Meta().Ready; ready != 1 {
 		t.Fatalf("%d executions are ready, want the triggered one", ready)
@@ -39,11 +40,11 @@ func TestStartDeadlineDoesNotExpireARequeuedDeadLetter(t *testing.T) {
 		schedule     *storagev1.Schedule
 		steps        []*storagev1.Step
 	}{
-		"one-shot job":                {MaxLevel, dueBeforeBackup, nil},
-		"recurring job":               {MaxLevel, everyMinute(), nil},
+		"one-shot job":                {bound.MaxLevel, dueBeforeBackup, nil},
+		"recurring job":               {bound.MaxLevel, everyMinute(), nil},
 		"released before the upgrade": {3, everyMinute(), nil},
-		"run that had not begun":      {MaxLevel, dueAfterBackup, steps},
-		"run with an unclaimed step":  {MaxLevel, dueBeforeBackup, steps},
+		"run that had not begun":      {bound.MaxLevel, dueAfterBackup, steps},
+		"run with an unclaimed step":  {bound.MaxLevel, dueBeforeBackup, steps},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, adopts := range []bool{false, true} {
@@ -62,7 +63,7 @@ func TestStartDeadlineDoesNotExpireARequeuedDeadLetter(t *testing.T) {
 
 func TestOnlyAChangedStartDeadlineAppliesAfterARequeue(t *testing.T) {
 	for field, want := range map[string]string{"priority": "60 ready", "start_deadline": "60 expired"} {
-		r, id := restoreAfterStartDeadline(t, MaxLevel, &storagev1.Schedule{DelayMs: bound.MinuteMS})
+		r, id := restoreAfterStartDeadline(t, bound.MaxLevel, &storagev1.Schedule{DelayMs: bound.MinuteMS})
 		r.must(&storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{id}}})
 		r.must(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
 			Tenant: "t", JobId: "a", IdempotencyKey: "k", Hash: []byte{1}, Fields: []string{field},

@@ -8,11 +8,14 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/series"
-	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/series"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -89,7 +92,7 @@ var commands = map[string]func(*script, args) *storagev1.Command{
 		}}
 	},
 	"count-usage": func(sc *script, _ args) *storagev1.Command {
-		return &storagev1.Command{CountUsage: UsageBefore(sc.before, func() bool { return true })}
+		return &storagev1.Command{CountUsage: permits.UsageBefore(sc.before, func() bool { return true })}
 	},
 	"rule": func(_ *script, a args) *storagev1.Command {
 		r := &storagev1.PauseRule{
@@ -230,7 +233,7 @@ func horizonOf(t *testing.T, c *storagev1.Cron, fromMS int64, a args) *storagev1
 // of the schedule.
 func buildExpand(sc *script, a args) *storagev1.Command {
 	tenant, jobID := a.str("tenant", "t"), a.str("id", "job")
-	j := rows.JobAt(sc.s, JobKey(tenant, jobID))
+	j := rows.JobAt(sc.s, keys.Job(tenant, jobID))
 	c := &storagev1.ExpandJob{
 		Tenant: tenant, JobId: jobID, Incarnation: j.GetIncarnation(), Version: uint64(a.num("version", int64(j.GetVersion()))),
 		FromMs: j.GetHorizon().GetToMs(),
@@ -315,7 +318,7 @@ func buildDelete(sc *script, a args) *storagev1.Command {
 		Hash: hashArgs(a, "key", "version"), ExpectedVersion: uint64(a.num("version", 0)),
 	}
 	if !a.has("no-hints") {
-		d.Hints, _ = LiveExecutionKeys(sc.s, d.Tenant, d.JobId, MaxBatch)
+		d.Hints, _ = query.LiveExecutionKeys(sc.s, d.Tenant, d.JobId, bound.MaxBatch)
 	}
 	return &storagev1.Command{DeleteJob: d}
 }
@@ -348,8 +351,8 @@ func buildClaim(sc *script, a args) *storagev1.Command {
 	c := &storagev1.Claim{
 		ClaimId: a.str("claim", "c-"+a.str("worker", "w")), Worker: a.str("worker", "w"), LeaseMs: a.dur("lease", 0),
 	}
-	prefix := ReadyQueuePrefix(a.str("queue", "q"))
-	ScanReady(sc.s, prefix, PrefixEnd(prefix), func(r ReadyRef) bool {
+	prefix := keys.ReadyQueuePrefix(a.str("queue", "q"))
+	query.ScanReady(sc.s, prefix, keys.PrefixEnd(prefix), func(r result.ReadyRef) bool {
 		if len(c.Picks) >= int(a.num("max", 1)) {
 			return false
 		}
@@ -365,7 +368,7 @@ func (sc *script) lease(a args) (uint64, string) {
 	if !ok {
 		sc.t.Fatalf("no lease %d was granted", fencing)
 	}
-	return fencing, ExecutionID(e)
+	return fencing, keys.ExecutionID(e)
 }
 
 func buildHeartbeat(sc *script, a args) *storagev1.Command {
@@ -410,14 +413,14 @@ func (sc *script) executionID(a args) string {
 		sc.t.Fatalf("malformed execution %q", s)
 	}
 	kind, _ := keys.CharKind(part[2][0])
-	id := Identity{Tenant: a.str("tenant", "t"), JobID: part[0], Kind: kind, NominalMS: epochMS + parseDuration(sc.t, at), Discriminator: discriminator}
+	id := keys.Identity{Tenant: a.str("tenant", "t"), JobID: part[0], Kind: kind, NominalMS: epochMS + parseDuration(sc.t, at), Discriminator: discriminator}
 	_, _ = fmt.Sscan(part[1], &id.Incarnation)
 	return id.String()
 }
 
 func buildCancel(sc *script, a args) *storagev1.Command {
 	id := sc.executionID(a)
-	_, key, ok := Find(sc.s, id)
+	_, key, ok := query.Find(sc.s, id)
 	if !ok {
 		sc.t.Fatalf("no execution %s", id)
 	}
@@ -464,12 +467,12 @@ var reads = map[string]func(*script, *strings.Builder, args){
 	"job":   showJob,
 	// What an execution runs with.
 	"template": func(sc *script, out *strings.Builder, a args) {
-		e, _, ok := Find(sc.s, sc.executionID(a))
+		e, _, ok := query.Find(sc.s, sc.executionID(a))
 		if !ok {
 			out.WriteString("no such execution\n")
 			return
 		}
-		payload, whole := Payload(sc.s, e.Tenant, e.JobId, e.Incarnation, e.Template)
+		payload, whole := rows.Payload(sc.s, e.Tenant, e.JobId, e.Incarnation, e.Template)
 		fmt.Fprintf(out, "queue %s, payload of %d, there %v, type %q\n", e.Template.Queue, len(payload), whole, e.Template.ContentType)
 		if len(e.Progress) > 0 {
 			fmt.Fprintf(out, "progress %q\n", e.Progress)
@@ -478,12 +481,12 @@ var reads = map[string]func(*script, *strings.Builder, args){
 	// How many payloads stand apart from their rows.
 	"payloads": func(sc *script, out *strings.Builder, _ args) {
 		n := 0
-		sc.s.Scan([]byte{KindBlob}, []byte{KindBlob + 1}, func([]byte, []byte) bool { n++; return true })
+		sc.s.Scan([]byte{keys.KindBlob}, []byte{keys.KindBlob + 1}, func([]byte, []byte) bool { n++; return true })
 		fmt.Fprintf(out, "%d payloads apart\n", n)
 	},
 	"snapshot": func(sc *script, _ *strings.Builder, _ args) { sc.before = sc.s.clone() },
 	"usage": func(sc *script, out *strings.Builder, _ args) {
-		ScanUsage(sc.s, func(u UsageRef) {
+		permits.ScanUsage(sc.s, func(u result.UsageRef) {
 			fmt.Fprintf(out, "%s since %d: pending %d, ready %d", u.Tenant, u.Usage.Era, u.Usage.PendingJobs, u.Usage.ReadyExecutions)
 			if !u.Usage.Counted {
 				out.WriteString(", to be counted")
@@ -492,7 +495,7 @@ var reads = map[string]func(*script, *strings.Builder, args){
 		})
 	},
 	"jobs": func(sc *script, out *strings.Builder, a args) {
-		jobs, next := ListJobs(sc.s, JobQuery{Where: &storagev1.Selection{Tenant: a.str("tenant", "t"), Queue: a.str("queue", ""), IdPrefix: a.str("prefix", "")}}, nil, 100, 1000)
+		jobs, next := query.ListJobs(sc.s, query.JobQuery{Where: &storagev1.Selection{Tenant: a.str("tenant", "t"), Queue: a.str("queue", ""), IdPrefix: a.str("prefix", "")}}, nil, 100, 1000)
 		for i := range jobs {
 			fmt.Fprintf(out, "%s %s, next %s\n", jobs[i].JobID, jobState(jobs[i].State), show(jobs[i].NextMS))
 		}
@@ -501,7 +504,7 @@ var reads = map[string]func(*script, *strings.Builder, args){
 		}
 	},
 	"executions": func(sc *script, out *strings.Builder, a args) {
-		found, _ := ListExecutions(sc.s, &storagev1.Selection{Tenant: a.str("tenant", ""), JobId: a.str("id", ""), Queue: a.str("queue", "")}, nil, 100, 1000)
+		found, _ := query.ListExecutions(sc.s, &storagev1.Selection{Tenant: a.str("tenant", ""), JobId: a.str("id", ""), Queue: a.str("queue", "")}, nil, 100, 1000)
 		for _, e := range found {
 			showExecution(sc, out, e)
 		}
@@ -510,22 +513,22 @@ var reads = map[string]func(*script, *strings.Builder, args){
 		}
 	},
 	"stopped": func(sc *script, out *strings.Builder, _ args) {
-		m := ReadMeta(sc.s)
+		m := rows.ReadMeta(sc.s)
 		fmt.Fprintf(out, "parked %d, held %d, ready %d\n", m.Parked, m.Held, m.Ready)
-		for _, t := range Tasks(sc.s) {
+		for _, t := range rows.Tasks(sc.s) {
 			fmt.Fprintf(out, "task %s: done %d, seen %d, finished %v\n", t.Id, t.DoneCount, t.SeenCount, t.Finished)
 		}
 	},
 	"versions": func(sc *script, out *strings.Builder, a args) {
-		found, _ := ListExecutions(sc.s, &storagev1.Selection{Tenant: "t", JobId: a.str("id", "")}, nil, 100, 1000)
+		found, _ := query.ListExecutions(sc.s, &storagev1.Selection{Tenant: "t", JobId: a.str("id", "")}, nil, 100, 1000)
 		for _, e := range found {
-			fmt.Fprintf(out, "%s of version %d, priority %d\n", showID(ExecutionID(e)), e.JobVersion, e.Template.GetPriority())
+			fmt.Fprintf(out, "%s of version %d, priority %d\n", showID(keys.ExecutionID(e)), e.JobVersion, e.Template.GetPriority())
 		}
 	},
 	"history":     showHistory,
 	"occurrences": showOccurrences,
 	"oldest": func(sc *script, out *strings.Builder, a args) {
-		since, ok := OldestReady(sc.s, a.str("queue", "q"), int(a.num("streams", 100)))
+		since, ok := query.OldestReady(sc.s, a.str("queue", "q"), int(a.num("streams", 100)))
 		if !ok {
 			out.WriteString("nothing is ready\n")
 			return
@@ -533,12 +536,12 @@ var reads = map[string]func(*script, *strings.Builder, args){
 		fmt.Fprintf(out, "ready since %s\n", show(since))
 	},
 	"left": func(sc *script, out *strings.Builder, a args) {
-		l := &QueueLeft{}
-		CountLeft(sc.s, map[string]*QueueLeft{a.str("queue", "q"): l}, func(rows int) bool { return rows >= int(a.num("budget", 1000)) })
+		l := &query.QueueLeft{}
+		query.CountLeft(sc.s, map[string]*query.QueueLeft{a.str("queue", "q"): l}, func(rows int) bool { return rows >= int(a.num("budget", 1000)) })
 		fmt.Fprintf(out, "waiting %d, running %d, recurring %d, more %v\n", l.Waiting, l.Running, l.Recurring, l.More)
 	},
 	"count": func(sc *script, out *strings.Builder, _ args) {
-		m := ReadMeta(sc.s)
+		m := rows.ReadMeta(sc.s)
 		fmt.Fprintf(out, "jobs %d, waiting %d, ready %d, leased %d, retrying %d, held %d, dead %d\n", m.Jobs, m.Waiting, m.Ready,
 			m.Leased, m.Retrying, m.Held, m.Dead)
 		fmt.Fprintf(out, "fired %d, succeeded %d, lost %d, stale %d, conflicts %d, duplicates %d, skipped %d\n", m.FiredTotal,
@@ -551,7 +554,7 @@ var reads = map[string]func(*script, *strings.Builder, args){
 		}
 		var words []string
 		for k, c := range n {
-			if k != KindEvent && k != KindMeta {
+			if k != keys.KindEvent && k != keys.KindMeta {
 				words = append(words, fmt.Sprintf("%c:%d", k, c))
 			}
 		}
@@ -559,7 +562,7 @@ var reads = map[string]func(*script, *strings.Builder, args){
 		fmt.Fprintf(out, "rows %s\n", strings.Join(words, " "))
 	},
 	"events": func(sc *script, out *strings.Builder, _ args) {
-		Events(sc.s, 0, func(_ uint64, r *storagev1.EventRecord) bool {
+		query.Events(sc.s, 0, func(_ uint64, r *storagev1.EventRecord) bool {
 			for _, e := range r.Events {
 				fmt.Fprintf(out, "%s %s %s\n", show(r.AtMs), strings.ToLower(strings.TrimPrefix(e.Type.String(), "EVENT_TYPE_")), e.JobId)
 			}
@@ -571,7 +574,7 @@ var reads = map[string]func(*script, *strings.Builder, args){
 }
 
 func showJob(sc *script, out *strings.Builder, a args) {
-	v, ok := GetJob(sc.s, a.str("tenant", "t"), a.str("id", "job"))
+	v, ok := query.GetJob(sc.s, a.str("tenant", "t"), a.str("id", "job"))
 	if !ok {
 		out.WriteString("no such job\n")
 		return
@@ -617,15 +620,15 @@ func shows(all []int64) string {
 }
 
 func showExecution(sc *script, out *strings.Builder, e *storagev1.Execution) {
-	id := ExecutionID(e)
+	id := keys.ExecutionID(e)
 	fmt.Fprintf(out, "%s %s, attempt %d", showID(id), state(e.State), e.Attempt)
-	if found, _, ok := Find(sc.s, id); !ok || found.State != e.State {
+	if found, _, ok := query.Find(sc.s, id); !ok || found.State != e.State {
 		sc.t.Fatalf("%s was listed and is not found", id)
 	}
 	if e.State == storagev1.ExecutionState_EXECUTION_STATE_RETRYING {
 		fmt.Fprintf(out, " at %s", show(e.ReadyMs))
 	}
-	if DeadReason(e) == storagev1.DeadReason_DEAD_REASON_POISONED {
+	if spec.DeadReason(e) == storagev1.DeadReason_DEAD_REASON_POISONED {
 		out.WriteString(", poisoned")
 	}
 	if e.CancelRequested {
@@ -666,7 +669,7 @@ func showRequeue(out *strings.Builder, r *storagev1.Requeue) {
 }
 
 func showHistory(sc *script, out *strings.Builder, a args) {
-	h := ReadHistory(sc.s, a.str("tenant", "t"), a.str("id", "job"), nil, 1000)
+	h := query.ReadHistory(sc.s, a.str("tenant", "t"), a.str("id", "job"), nil, 1000)
 	for _, v := range h.Verdicts {
 		fmt.Fprintf(out, "%s to %s: %d %s\n", show(v.FromMs), show(v.ToMs), v.Count, v.Why)
 	}
@@ -683,7 +686,7 @@ func showHistory(sc *script, out *strings.Builder, a args) {
 	}
 	for _, e := range h.Late {
 		at := e.Attempts[0]
-		fmt.Fprintf(out, "late: %s, lease %d, %s at %s: %s\n", showID(ExecutionID(e)), at.Fencing, at.Worker, show(at.EndedMs), outcome(at.Outcome))
+		fmt.Fprintf(out, "late: %s, lease %d, %s at %s: %s\n", showID(keys.ExecutionID(e)), at.Fencing, at.Worker, show(at.EndedMs), outcome(at.Outcome))
 	}
 	if len(h.Verdicts)+len(h.Executions)+len(h.Late) == 0 {
 		out.WriteString("no history\n")

@@ -10,8 +10,10 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -28,7 +30,7 @@ func TestScripts(t *testing.T) {
 			var out strings.Builder
 			switch d.Cmd {
 			case "shard":
-				level := MaxLevel
+				level := bound.MaxLevel
 				d.MaybeScanArgs(t, "level", &level)
 				sc = newScriptAt(t, uint32(level))
 			case "go-on":
@@ -55,7 +57,7 @@ type script struct {
 	now    int64
 	term   uint64
 	leases map[uint64]*storagev1.Execution
-	fx     Effects
+	fx     result.Effects
 	replay *replay
 	// resumed is what the line under way says of a standstill.
 	resumed int64
@@ -63,7 +65,7 @@ type script struct {
 	before *memState
 }
 
-func newScript(t *testing.T) *script { return newScriptAt(t, MaxLevel) }
+func newScript(t *testing.T) *script { return newScriptAt(t, bound.MaxLevel) }
 
 func newScriptAt(t *testing.T, level uint32) *script {
 	s := newMemState()
@@ -72,7 +74,7 @@ func newScriptAt(t *testing.T, level uint32) *script {
 	return sc
 }
 
-func (sc *script) apply(cmds ...*storagev1.Command) []Result {
+func (sc *script) apply(cmds ...*storagev1.Command) []result.Result {
 	sc.t.Helper()
 	for _, c := range cmds {
 		c.RequestId = fmt.Sprintf("r%d", len(sc.log))
@@ -80,10 +82,10 @@ func (sc *script) apply(cmds ...*storagev1.Command) []Result {
 	return sc.entry(&storagev1.Entry{Term: sc.term, StampMs: sc.now, ResumedMs: sc.resumed, Commands: cmds})
 }
 
-func (sc *script) entry(e *storagev1.Entry) []Result {
+func (sc *script) entry(e *storagev1.Entry) []result.Result {
 	sc.t.Helper()
 	sc.log = append(sc.log, e)
-	var results []Result
+	var results []result.Result
 	plans, timers := plansOf(sc.s, e), readTimerMirror(sc.s)
 	results, sc.fx = sc.m.Apply(sc.s, uint64(len(sc.log)), e)
 	timers.follow(sc.t, sc.s, e.Commands, sc.fx.TimerChanges)
@@ -186,14 +188,14 @@ func show(ms int64) string {
 }
 
 func showID(s string) string {
-	id, err := ParseExecutionID(s)
+	id, err := keys.ParseExecutionID(s)
 	if err != nil {
 		return s
 	}
 	return showIdent(id)
 }
 
-func showIdent(id Identity) string {
+func showIdent(id keys.Identity) string {
 	out := fmt.Sprintf("%s/%d/%c@%s", id.JobID, id.Incarnation, keys.KindChar(id.Kind), show(id.NominalMS))
 	if id.Tenant != "t" {
 		out = id.Tenant + ":" + out
@@ -216,12 +218,12 @@ func jobState(s storagev1.JobState) string {
 	return strings.ToLower(strings.TrimPrefix(s.String(), "JOB_STATE_"))
 }
 
-var codes = map[Code]string{
-	InvalidArgument: "invalid_argument", NotFound: "not_found", AlreadyExists: "already_exists", Aborted: "aborted",
-	FailedPrecondition: "failed_precondition", ResourceExhausted: "resource_exhausted", StaleTerm: "stale_term", Moved: "moved", Sealed: "sealed",
+var codes = map[result.Code]string{
+	result.InvalidArgument: "invalid_argument", result.NotFound: "not_found", result.AlreadyExists: "already_exists", result.Aborted: "aborted",
+	result.FailedPrecondition: "failed_precondition", result.ResourceExhausted: "resource_exhausted", result.StaleTerm: "stale_term", result.Moved: "moved", result.Sealed: "sealed",
 }
 
-func showRefusal(r *Refusal) string {
+func showRefusal(r *result.Refusal) string {
 	out := codes[r.Code]
 	if r.Field != "" {
 		out += " " + r.Field
@@ -250,8 +252,8 @@ func (sc *script) line(out *strings.Builder, line string) {
 	cmd := build(sc, a)
 	r := sc.apply(cmd)[0]
 	// As package rpc does: a hint that is missing or out of date is looked up, and the command goes again.
-	if c := cmd.Completions; c != nil && r.Refusal == nil && r.Items[0].Refusal != nil && r.Items[0].Refusal.Code == Moved {
-		if _, key, ok := Find(sc.s, c.Items[0].ExecutionId); ok {
+	if c := cmd.Completions; c != nil && r.Refusal == nil && r.Items[0].Refusal != nil && r.Items[0].Refusal.Code == result.Moved {
+		if _, key, ok := query.Find(sc.s, c.Items[0].ExecutionId); ok {
 			c.Items[0].Hint = key
 			r = sc.apply(cmd)[0]
 		}
@@ -259,7 +261,7 @@ func (sc *script) line(out *strings.Builder, line string) {
 	sc.showResult(out, a, &r)
 }
 
-func (sc *script) showResult(out *strings.Builder, a args, r *Result) {
+func (sc *script) showResult(out *strings.Builder, a args, r *result.Result) {
 	if r.Refusal != nil {
 		fmt.Fprintf(out, "%s: %s\n", a.cmd, showRefusal(r.Refusal))
 		return
@@ -302,7 +304,7 @@ func (sc *script) showResult(out *strings.Builder, a args, r *Result) {
 		fmt.Fprintf(out, "wants a horizon: %s\n", ref.JobID)
 	}
 	for _, e := range r.Leases {
-		fmt.Fprintf(out, "lease %d: %s to %s, attempt %d, until %s\n", e.Fencing, showID(ExecutionID(e)), e.Worker, e.Attempt, show(e.DeadlineMs))
+		fmt.Fprintf(out, "lease %d: %s to %s, attempt %d, until %s\n", e.Fencing, showID(keys.ExecutionID(e)), e.Worker, e.Attempt, show(e.DeadlineMs))
 	}
 	if r.Job != nil {
 		fmt.Fprintf(out, "%s: version %d, %s", a.cmd, r.Job.Version, jobState(r.Job.State))

@@ -7,7 +7,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/filters"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -46,10 +50,10 @@ func (r *recorder) selections(tenant string) []*storagev1.Selection {
 			all = append(all, selectState("", state))
 		}
 	}
-	failing, _ := ListExecutions(r.s, &storagev1.Selection{Tenant: tenant, Failing: true}, nil, 5, 10_000)
+	failing, _ := query.ListExecutions(r.s, &storagev1.Selection{Tenant: tenant, Failing: true}, nil, 5, 10_000)
 	for _, e := range failing {
-		f, _ := FailureOf(r.s, e)
-		all = append(all, &storagev1.Selection{Group: f.GroupID()}, &storagev1.Selection{Task: TaskNameOf(e).Name})
+		f, _ := filters.FailureOf(r.s, e)
+		all = append(all, &storagev1.Selection{Group: f.GroupID()}, &storagev1.Selection{Task: rows.TaskNameOf(e).Name})
 	}
 	for _, s := range all {
 		s.Tenant = tenant
@@ -74,7 +78,7 @@ func (m *modelTest) retryTask() {
 func TestAListSkipsNoRowThatItsSelectionMatches(t *testing.T) {
 	r := recordLog(5, 300)
 	for _, s := range r.selections("t") {
-		got := executionIDs(pages(t, func(c []byte) ([]*storagev1.Execution, []byte) { return ListExecutions(r.s, s, c, 2, 30) }))
+		got := executionIDs(pages(t, func(c []byte) ([]*storagev1.Execution, []byte) { return query.ListExecutions(r.s, s, c, 2, 30) }))
 		slices.Sort(got)
 		if want := r.matching(s); !slices.Equal(got, want) {
 			t.Errorf("%v: %v\nwant %v", s, got, want)
@@ -165,9 +169,9 @@ func expectNewestFirst(t *testing.T, name string, want []timed, limit int, read 
 	}
 }
 
-func historyItems(h *History) (items []timed, next []byte) {
+func historyItems(h *query.History) (items []timed, next []byte) {
 	for _, e := range h.Executions {
-		items = append(items, timed{e.NominalMs, ExecutionID(e)})
+		items = append(items, timed{e.NominalMs, keys.ExecutionID(e)})
 	}
 	for _, e := range h.Late {
 		items = append(items, timed{e.NominalMs, fmt.Sprint("late ", e.Attempts[0].Fencing)})
@@ -182,22 +186,22 @@ func TestNewestFirstHasTheSameItemsInReverse(t *testing.T) {
 	longest := 0
 	for seed := range uint64(3) {
 		r := recordLog(seed, 400)
-		jobs, _ := ListJobs(r.s, JobQuery{Where: &storagev1.Selection{Tenant: "t"}}, nil, 1000, 100_000)
+		jobs, _ := query.ListJobs(r.s, query.JobQuery{Where: &storagev1.Selection{Tenant: "t"}}, nil, 1000, 100_000)
 		for _, j := range jobs {
-			f, q := JobRef{Tenant: "t", JobID: j.JobID}, OccurrenceQuery{Tenant: "t", JobID: j.JobID, AllKinds: true, NowMS: r.now}
-			occurrences := func(q OccurrenceQuery, cursor []byte, limit int) (items []timed, next []byte) {
-				page, _ := ReadOccurrences(r.s, q, cursor, limit)
+			f, q := keys.JobRef{Tenant: "t", JobID: j.JobID}, query.OccurrenceQuery{Tenant: "t", JobID: j.JobID, AllKinds: true, NowMS: r.now}
+			occurrences := func(q query.OccurrenceQuery, cursor []byte, limit int) (items []timed, next []byte) {
+				page, _ := query.ReadOccurrences(r.s, q, cursor, limit)
 				for _, o := range page.List {
 					items = append(items, timed{o.FromMS, fmt.Sprint(o.Why, o.Execution.GetKind(), o.Execution.GetDiscriminator())})
 				}
 				return items, page.Next
 			}
-			history := pages(t, func(c []byte) ([]timed, []byte) { return historyItems(ReadHistory(r.s, "t", j.JobID, c, 1000)) })
+			history := pages(t, func(c []byte) ([]timed, []byte) { return historyItems(query.ReadHistory(r.s, "t", j.JobID, c, 1000)) })
 			all := pages(t, func(c []byte) ([]timed, []byte) { return occurrences(q, c, 1000) })
 			longest, q.NewestFirst = max(longest, len(history)), true
 			for _, limit := range []int{1, 4, 1000} {
 				expectNewestFirst(t, "the history of "+j.JobID, history, limit, func(c []byte) ([]timed, []byte) {
-					return historyItems(ReadSelectedHistory(r.s, f, nil, true, c, limit))
+					return historyItems(query.ReadSelectedHistory(r.s, f, nil, true, c, limit))
 				})
 				expectNewestFirst(t, "the occurrences of "+j.JobID, all, limit, func(c []byte) ([]timed, []byte) {
 					return occurrences(q, c, limit)

@@ -3,7 +3,8 @@ package fsm
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -37,7 +38,7 @@ func TestAHeadKeepsItsPositionWhileDelayedAndRetrying(t *testing.T) {
 	r.expectLeases()
 	r.now += 1000
 	r.runInOrder("{s}a", "{s}b", "{s}c")
-	r.expectNoRowsAfter(0, KindSequence, KindHeld)
+	r.expectNoRowsAfter(0, keys.KindSequence, keys.KindHeld)
 }
 
 // Case S2.
@@ -78,8 +79,8 @@ func TestPurgingOrDeletingADeadHeadAdvancesItsSequence(t *testing.T) {
 	r.report(r.expectLeases("{s}b")[0], "final", 0)
 	r.deleteByID("{s}b")
 	r.runInOrder("{s}c")
-	r.expectNoRowsAfter(31*bound.DayMS, KindSequence)
-	r.expectRows(KindDead, 1)
+	r.expectNoRowsAfter(31*bound.DayMS, keys.KindSequence)
+	r.expectRows(keys.KindDead, 1)
 }
 
 func TestRestoredDeadLettersKeepTheirOrderHoweverTheyAreRequeued(t *testing.T) {
@@ -115,7 +116,7 @@ func TestNoJobOfASequenceStartsWhileATaskDeletesIt(t *testing.T) {
 	for !r.must(&storagev1.Command{StepTask: &storagev1.StepTask{Id: "d", Limit: 1}}).Task.Finished {
 		r.expectLeases()
 	}
-	r.expectNoRowsAfter(0, KindSequence, KindHeld)
+	r.expectNoRowsAfter(0, keys.KindSequence, keys.KindHeld)
 }
 
 func TestADeleteTaskSparesAJobThatGotItsLabelAfterTheTaskPassedIt(t *testing.T) {

@@ -5,7 +5,10 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -27,7 +30,7 @@ func (r orderingShard) createCountdown(key string, n int) (ids []string) {
 func (r orderingShard) failAll() (ran []string) {
 	for {
 		claim := &storagev1.Claim{ClaimId: "c", Worker: "w", LeaseMs: bound.HourMS}
-		ScanReady(r.s, nil, nil, func(ref ReadyRef) bool {
+		query.ScanReady(r.s, nil, nil, func(ref result.ReadyRef) bool {
 			claim.Picks = append(claim.Picks, ref.Key)
 			return false
 		})
@@ -37,7 +40,7 @@ func (r orderingShard) failAll() (ran []string) {
 		}
 		r.entry(&storagev1.Command{Claim: claim})
 		fencing := r.m.Meta().Fencing
-		id, _ := ParseExecutionID(r.lease[fencing])
+		id, _ := keys.ParseExecutionID(r.lease[fencing])
 		r.entry(reportCommand(&storagev1.Completion{ExecutionId: id.String(), Fencing: fencing, Outcome: outcomes["final"]}))
 		ran = append(ran, id.JobID)
 	}
@@ -69,12 +72,12 @@ func (r orderingShard) finishRequeue(id string, limit uint32, want ...string) {
 
 func TestATaskRequeuesThousandsOfDeadLettersFromLevel3InOrder(t *testing.T) {
 	r := orderingShard{restoredShard{newRecorder(1, bound.WorkflowLevel), t}}
-	ids := r.createCountdown("s", 2*MaxBatch+1)
+	ids := r.createCountdown("s", 2*bound.MaxBatch+1)
 	r.failAll()
 	r.must(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: bound.OrderedRequeueLevel}})
 	r.startRequeue("all", "")
-	r.finishRequeue("all", MaxBatch, ids...)
-	r.expectNoRowsAfter(0, KindIdempotency, KindSequence)
+	r.finishRequeue("all", bound.MaxBatch, ids...)
+	r.expectNoRowsAfter(0, keys.KindIdempotency, keys.KindSequence)
 }
 
 func TestARequeueByKeyRestoresTheOriginalOrderAfterFurtherFailures(t *testing.T) {
@@ -118,7 +121,7 @@ func TestDeadLettersGoBeforeADeadHeadOnlyIfItIsRequeuedWithThem(t *testing.T) {
 	}
 	r.must(&storagev1.Command{Advance: &storagev1.Advance{}})
 	r.failAll()
-	for _, limit := range []uint32{1, MaxBatch} {
+	for _, limit := range []uint32{1, bound.MaxBatch} {
 		r.startRequeue(fmt.Sprint(limit), "")
 		r.finishRequeue(fmt.Sprint(limit), limit, ids[0], ids[1], "{s}head")
 	}
@@ -141,7 +144,7 @@ func TestNoJobOfASequenceStartsWhileATaskCancelsIt(t *testing.T) {
 	for !r.must(&storagev1.Command{StepTask: &storagev1.StepTask{Id: "c", Limit: 1}}).Task.Finished {
 		r.expectLeases()
 	}
-	r.expectNoRowsAfter(0, KindSequence, KindHeld)
+	r.expectNoRowsAfter(0, keys.KindSequence, keys.KindHeld)
 }
 
 func TestAListByKeyPagesThroughASequenceInOrder(t *testing.T) {
@@ -155,7 +158,7 @@ func TestAListByKeyPagesThroughASequenceInOrder(t *testing.T) {
 	var listed []string
 	for cursor, more := []byte(nil), true; more; more = cursor != nil {
 		var page []*storagev1.Execution
-		page, cursor = ListExecutions(r.s, &storagev1.Selection{Tenant: "t", SequenceKey: "s"}, cursor, 1, 1)
+		page, cursor = query.ListExecutions(r.s, &storagev1.Selection{Tenant: "t", SequenceKey: "s"}, cursor, 1, 1)
 		for _, e := range page {
 			listed = append(listed, e.JobId+" "+state(e.State))
 		}

@@ -3,7 +3,9 @@ package fsm
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -33,18 +35,18 @@ func TestALogGetsRowsOfItsOwnBeyondTheLimitOfAShortLog(t *testing.T) {
 		r, e := startOneShot(t, nil)
 		r.reportWithLogs(e, "succeeded", logLines(1, 1, size-overhead))
 		r.expectLogs(e, "1:1-1")
-		r.expectRows(KindAttemptLog, rows)
+		r.expectRows(keys.KindAttemptLog, rows)
 	}
 }
 
 func TestAShortLogCanBeReadAfterALine(t *testing.T) {
 	r, e := startOneShot(t, nil)
 	r.beatWithLogs(e, logLines(1, 3, 10))
-	log := ReadLogIndex(r.s, IdentityOf(e)).Attempts[0]
-	if lines := ReadLogLines(r.s, IdentityOf(e), log, 2); len(lines) != 1 || lines[0].Number != 3 || log.LastLine != 3 {
+	log := query.ReadLogIndex(r.s, keys.IdentityOf(e)).Attempts[0]
+	if lines := query.ReadLogLines(r.s, keys.IdentityOf(e), log, 2); len(lines) != 1 || lines[0].Number != 3 || log.LastLine != 3 {
 		t.Errorf("the lines after the second are %v, and the last has the number %d", lines, log.LastLine)
 	}
-	if lines := ReadLogLines(r.s, IdentityOf(e), log, 0); len(lines) != 3 {
+	if lines := query.ReadLogLines(r.s, keys.IdentityOf(e), log, 0); len(lines) != 3 {
 		t.Errorf("the log then has %d lines", len(lines))
 	}
 }
@@ -52,10 +54,10 @@ func TestAShortLogCanBeReadAfterALine(t *testing.T) {
 func TestAShortLogMovesToPagesWhenAnotherAttemptLogs(t *testing.T) {
 	r, e := startOneShot(t, func(c *storagev1.CreateJob) { c.Template.Retry.MaxAttempts = 3 })
 	r.reportWithLogs(e, "failed", logLines(1, 2, 10))
-	r.expectRows(KindAttemptLog, 0)
+	r.expectRows(keys.KindAttemptLog, 0)
 	r.reportWithLogs(r.claimReady(), "succeeded", logLines(1, 1, 10))
 	r.expectLogs(e, "1:1-2 2:1-1")
-	r.expectRows(KindAttemptLog, 3)
+	r.expectRows(keys.KindAttemptLog, 3)
 }
 
 func TestAShortLogThatGrowsAfterItsExecutionHasEndedExpiresWithIt(t *testing.T) {
@@ -63,10 +65,10 @@ func TestAShortLogThatGrowsAfterItsExecutionHasEndedExpiresWithIt(t *testing.T) 
 	r.reportWithLogs(e, "succeeded", logLines(1, 2, 10))
 	r.reportWithLogs(e, "succeeded", logLines(2, 3, 10))
 	r.expectLogs(e, "1:1-3")
-	r.expectRows(KindAttemptLog, 2)
+	r.expectRows(keys.KindAttemptLog, 2)
 	r.housekeepAfter(bound.DefaultRetentionMS + bound.DayMS)
 	r.housekeepAfter(0)
-	r.expectRows(KindAttemptLog, 0)
+	r.expectRows(keys.KindAttemptLog, 0)
 }
 
 func TestShortLogsHaveRowsOfTheirOwnBelowTheirLevel(t *testing.T) {
@@ -75,7 +77,7 @@ func TestShortLogsHaveRowsOfTheirOwnBelowTheirLevel(t *testing.T) {
 	e := r.fireAfter(1, 1)[0]
 	r.reportWithLogs(e, "succeeded", logLines(1, 2, 10))
 	r.expectLogs(e, "1:1-2")
-	r.expectRows(KindAttemptLog, 2)
+	r.expectRows(keys.KindAttemptLog, 2)
 }
 
 func TestUndeleteRestoresAShortLog(t *testing.T) {
@@ -101,17 +103,17 @@ func TestDeletingATenantRemovesTheShortLogOfARunningExecution(t *testing.T) {
 	e := r.expectLeases("a")[0]
 	r.beatWithLogs(e, logLines(1, 2, 10))
 	r.wipeTenant()
-	r.expectState(IdentityOf(e).String(), "leased")
+	r.expectState(keys.IdentityOf(e).String(), "leased")
 	r.expectLogs(e, "")
 }
 
 func TestTheRecordOfARetryDoesNotKeepAShortLog(t *testing.T) {
 	r, e := startOneShot(t, func(c *storagev1.CreateJob) { c.Template.Retry.MaxAttempts = 3 })
 	r.reportWithLogs(e, "failed", logLines(1, 2, 10))
-	_, hint, _ := Find(r.s, ExecutionID(e))
-	r.must(&storagev1.Command{RetryExecution: &storagev1.RetryExecution{ExecutionId: ExecutionID(e), IdempotencyKey: "k", Hint: hint}})
+	_, hint, _ := query.Find(r.s, keys.ExecutionID(e))
+	r.must(&storagev1.Command{RetryExecution: &storagev1.RetryExecution{ExecutionId: keys.ExecutionID(e), IdempotencyKey: "k", Hint: hint}})
 	r.expectLogs(e, "1:1-2")
-	if recorded := RetryResult(r.s, IdentityOf(e), "k"); !recorded.GetHasLogs() || recorded.ShortLog != nil {
+	if recorded := query.RetryResult(r.s, keys.IdentityOf(e), "k"); !recorded.GetHasLogs() || recorded.ShortLog != nil {
 		t.Errorf("the record, which outlives a purge and its tenant, is %v", recorded)
 	}
 }

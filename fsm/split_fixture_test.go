@@ -1,7 +1,9 @@
 package fsm
 
 import (
-	"github.com/carillon-scheduler/carillon/fsm/internal/split"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/partition"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -24,13 +26,15 @@ func splitInto(parent, heir, pivot uint32) *storagev1.Split {
 
 // copier keeps a copy for a shard's current split, as a replica does. The zero value has none.
 type copier struct {
-	copy        *SplitCopy
+	copy        *partition.SplitCopy
 	heir, other *memState
 }
 
-func (c *copier) children() SplitChildren { return SplitChildren{Heir: c.heir, Other: c.other} }
+func (c *copier) children() partition.SplitChildren {
+	return partition.SplitChildren{Heir: c.heir, Other: c.other}
+}
 
-func (c *copier) mirror(parent State) State {
+func (c *copier) mirror(parent rows.State) rows.State {
 	if c.copy == nil {
 		return parent
 	}
@@ -38,25 +42,25 @@ func (c *copier) mirror(parent State) State {
 }
 
 // step starts or discards the copy as the meta row requires, copies up to n rows, and restarts from the stored progress.
-func (c *copier) step(t failer, parent Reader, n int) {
+func (c *copier) step(t failer, parent rows.Reader, n int) {
 	t.Helper()
-	switch s := ReadMeta(parent).Split; {
+	switch s := rows.ReadMeta(parent).Split; {
 	case s == nil:
 		*c = copier{}
 		return
-	case c.copy == nil || !split.Same(s, c.copy.Split()):
-		*c = copier{NewSplitCopy(s), newMemState(), newMemState()}
+	case c.copy == nil || !partition.SameSplit(s, c.copy.Split()):
+		*c = copier{partition.NewSplitCopy(s), newMemState(), newMemState()}
 	}
 	c.copy.Step(parent, c.children(), n, 1<<20)
 	var err error
-	if c.copy, err = DecodeSplitCopy(c.copy.Encode()); err != nil {
+	if c.copy, err = partition.DecodeSplitCopy(c.copy.Encode()); err != nil {
 		t.Fatalf("%v", err)
 	}
 }
 
 func (c *copier) isDone() bool { return c.copy != nil && c.copy.Done() }
 
-func (c *copier) verify(t failer, parent Reader) [2]uint64 {
+func (c *copier) verify(t failer, parent rows.Reader) [2]uint64 {
 	t.Helper()
 	sums, err := c.copy.Verify(parent, c.heir, c.other)
 	if err != nil {
@@ -66,15 +70,15 @@ func (c *copier) verify(t failer, parent Reader) [2]uint64 {
 }
 
 // finish completes and verifies the children of a sealed parent.
-func (c *copier) finish(t failer, parent Reader) (heir, other *memState) {
+func (c *copier) finish(t failer, parent rows.Reader) (heir, other *memState) {
 	t.Helper()
 	for !c.isDone() {
 		c.step(t, parent, 250)
 	}
 	sums := c.verify(t, parent)
-	c.copy.Finish(ReadMeta(parent), c.children())
+	c.copy.Finish(rows.ReadMeta(parent), c.children())
 	for i, child := range []*memState{c.heir, c.other} {
-		if sum, _ := Digest(child); sum != sums[i] {
+		if sum, _ := check.Digest(child); sum != sums[i] {
 			t.Fatalf("child %d differs from what was verified", i)
 		}
 	}
@@ -82,7 +86,7 @@ func (c *copier) finish(t failer, parent Reader) (heir, other *memState) {
 }
 
 // childrenOf derives the children of a sealed parent from its rows alone.
-func childrenOf(t failer, parent Reader) (heir, other *memState) {
+func childrenOf(t failer, parent rows.Reader) (heir, other *memState) {
 	t.Helper()
 	return new(copier).finish(t, parent)
 }

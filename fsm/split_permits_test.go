@@ -5,12 +5,16 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/search"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // split replaces a shard with its children. Messages from before the split may still arrive.
 func (c *crowd) split(parent *crowdShard) {
-	s := splitInto(parent.id, c.shards[len(c.shards)-1].id+1, Slots/2)
+	s := splitInto(parent.id, c.shards[len(c.shards)-1].id+1, keys.Slots/2)
 	parent.apply(beginSplit(s))
 	parent.apply(sealSplit(s))
 	heir, other := childrenOf(c.t, parent.s)
@@ -18,12 +22,12 @@ func (c *crowd) split(parent *crowdShard) {
 	for i, rows := range []*memState{heir, other} {
 		id := s.Heir + uint32(i)
 		child := &crowdShard{c: c, id: id, m: Open(id, rows), s: rows, index: parent.index}
-		ScanLeases(rows, func(e *storagev1.Execution) bool {
+		search.ScanLeases(rows, func(e *storagev1.Execution) bool {
 			child.leases = append(child.leases, e.CloneVT())
 			return true
 		})
 		c.shards = append(c.shards, child)
-		if c.coordinator == parent && int(Slot(ofQueueLimit.String(), "q"))/(Slots/2) == i {
+		if c.coordinator == parent && int(keys.Slot(ofQueueLimit.String(), "q"))/(keys.Slots/2) == i {
 			c.coordinator = child
 		}
 	}
@@ -51,10 +55,10 @@ func TestLimitsHoldWhileAHolderAndTheCoordinatorSplit(t *testing.T) {
 					}
 				}
 				for _, sh := range c.shards {
-					c.nowMS += 2 * SliceMS
+					c.nowMS += 2 * permits.SliceMS
 					sh.fill(5)
 					if c.agree(sh); sh.claim(10) != int(max(limits.Concurrency, 1)) {
-						t.Fatalf("shard %d cannot use the whole limit: %v", sh.id, ReadGrants(c.coordinator.s, ofQueueLimit, "q"))
+						t.Fatalf("shard %d cannot use the whole limit: %v", sh.id, permits.ReadGrants(c.coordinator.s, ofQueueLimit, "q"))
 					}
 					for len(sh.leases) > 0 {
 						sh.finish()
@@ -93,7 +97,7 @@ func TestGrantsIgnoreRequestsFromAnOlderMap(t *testing.T) {
 	c.split(c.shards[1])
 	c.agree(c.shards[0])
 	item := c.coordinator.apply(&storagev1.Command{AskPermits: &storagev1.AskPermits{Items: []*storagev1.AskItem{stale}}}).Items[0]
-	if g := ReadGrants(c.coordinator.s, ofQueueLimit, "q"); codeOf(item.Refusal) != Moved || len(g.Shards) != 3 || GrantOf(g, 2) != nil {
+	if g := permits.ReadGrants(c.coordinator.s, ofQueueLimit, "q"); codeOf(item.Refusal) != result.Moved || len(g.Shards) != 3 || permits.GrantOf(g, 2) != nil {
 		t.Fatalf("refusal %+v, grants %v", item.Refusal, g)
 	}
 }

@@ -10,15 +10,18 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/partition"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-func firstSplit() *storagev1.Split { return splitInto(1, 2, Slots/2) }
+func firstSplit() *storagev1.Split { return splitInto(1, 2, keys.Slots/2) }
 
-func (sc *script) expectCode(want Code, c *storagev1.Command) {
+func (sc *script) expectCode(want result.Code, c *storagev1.Command) {
 	sc.t.Helper()
 	if got := sc.apply(c)[0].Refusal; codeOf(got) != want {
 		sc.t.Fatalf("%v: refusal %+v, want code %d", c, got, want)
@@ -28,8 +31,8 @@ func (sc *script) expectCode(want Code, c *storagev1.Command) {
 // splitInHalf seals the shard, and returns its running children.
 func (sc *script) splitInHalf() (children []*recorder) {
 	sc.t.Helper()
-	sc.expectCode(OK, beginSplit(firstSplit()))
-	sc.expectCode(OK, sealSplit(firstSplit()))
+	sc.expectCode(result.OK, beginSplit(firstSplit()))
+	sc.expectCode(result.OK, sealSplit(firstSplit()))
 	heir, other := childrenOf(sc.t, sc.s)
 	for i, s := range []*memState{heir, other} {
 		r := &recorder{s: s, m: Open(uint32(2+i), s), now: sc.now, term: sc.term, log: slices.Clone(sc.log), lease: map[uint64]string{}}
@@ -55,42 +58,42 @@ func newReadyShard(t *testing.T, schedule string) backlogShard {
 func TestMalformedSplitsAreRefused(t *testing.T) {
 	sc := newScript(t)
 	for _, s := range []*storagev1.Split{
-		nil, splitInto(2, 3, 1), splitInto(1, 2, 0), splitInto(1, 2, Slots),
+		nil, splitInto(2, 3, 1), splitInto(1, 2, 0), splitInto(1, 2, keys.Slots),
 		{Parent: 1, Heir: 1, Other: 3, Pivot: 1, MapVersion: 2},
 		{Parent: 1, Heir: 2, Other: 2, Pivot: 1, MapVersion: 2},
 		{Parent: 1, Heir: 2, Other: 3, Pivot: 1, MapVersion: 1},
 	} {
 		for _, c := range []*storagev1.Command{beginSplit(s), cancelSplit(s), sealSplit(s)} {
-			sc.expectCode(InvalidArgument, c)
+			sc.expectCode(result.InvalidArgument, c)
 		}
 	}
-	newScriptAt(t, bound.SplitLevel-1).expectCode(InvalidArgument, beginSplit(firstSplit()))
-	newScript(t).expectCode(OK, beginSplit(splitInto(1, 2, 1)))
-	newScript(t).expectCode(OK, beginSplit(splitInto(1, 2, Slots-1)))
+	newScriptAt(t, bound.SplitLevel-1).expectCode(result.InvalidArgument, beginSplit(firstSplit()))
+	newScript(t).expectCode(result.OK, beginSplit(splitInto(1, 2, 1)))
+	newScript(t).expectCode(result.OK, beginSplit(splitInto(1, 2, keys.Slots-1)))
 }
 
 func TestLateSplitCommandsChangeNothing(t *testing.T) {
 	sc, first, second, third := newScript(t), firstSplit(), splitInto(1, 4, 7), splitInto(1, 6, 7)
 	for i, step := range []struct {
 		cmd     *storagev1.Command
-		want    Code
+		want    result.Code
 		changes bool
 	}{
-		{sealSplit(first), FailedPrecondition, false},
-		{cancelSplit(first), OK, false},
-		{beginSplit(first), FailedPrecondition, false},
-		{beginSplit(second), OK, true},
-		{beginSplit(second), OK, false},
-		{beginSplit(third), FailedPrecondition, false},
-		{cancelSplit(second), OK, true},
-		{beginSplit(third), OK, true},
-		{cancelSplit(second), OK, false},
-		{sealSplit(second), FailedPrecondition, false},
-		{sealSplit(third), OK, true},
-		{sealSplit(third), OK, false},
-		{beginSplit(third), OK, false},
-		{cancelSplit(third), Sealed, false},
-		{sealSplit(second), Sealed, false},
+		{sealSplit(first), result.FailedPrecondition, false},
+		{cancelSplit(first), result.OK, false},
+		{beginSplit(first), result.FailedPrecondition, false},
+		{beginSplit(second), result.OK, true},
+		{beginSplit(second), result.OK, false},
+		{beginSplit(third), result.FailedPrecondition, false},
+		{cancelSplit(second), result.OK, true},
+		{beginSplit(third), result.OK, true},
+		{cancelSplit(second), result.OK, false},
+		{sealSplit(second), result.FailedPrecondition, false},
+		{sealSplit(third), result.OK, true},
+		{sealSplit(third), result.OK, false},
+		{beginSplit(third), result.OK, false},
+		{cancelSplit(third), result.Sealed, false},
+		{sealSplit(second), result.Sealed, false},
 	} {
 		before := fmt.Sprint(sc.m.Meta().Split, sc.m.Meta().Seal)
 		sc.expectCode(step.want, step.cmd)
@@ -103,7 +106,7 @@ func TestLateSplitCommandsChangeNothing(t *testing.T) {
 func TestASealMustBeAloneInItsEntry(t *testing.T) {
 	sc := newScript(t)
 	results := sc.apply(beginSplit(firstSplit()), sealSplit(firstSplit()))
-	if codeOf(results[1].Refusal) != InvalidArgument || SealOf(sc.s) != nil || CommandRows(sealSplit(firstSplit())) != MaxBatch {
+	if codeOf(results[1].Refusal) != result.InvalidArgument || rows.SealOf(sc.s) != nil || CommandRows(sealSplit(firstSplit())) != bound.MaxBatch {
 		t.Fatalf("refusal %+v, meta %v", results[1].Refusal, sc.m.Meta())
 	}
 }
@@ -111,17 +114,17 @@ func TestASealMustBeAloneInItsEntry(t *testing.T) {
 func TestASealedShardRefusesCommandsAndKeepsItsChildren(t *testing.T) {
 	r := recordLog(1, 150)
 	r.seal()
-	s, sealed := SealOf(r.s), r.s.hash()
+	s, sealed := rows.SealOf(r.s), r.s.hash()
 	heir, other := childrenOf(t, r.s)
 	r.now += 1000
 	r.m = Open(1, r.s)
 	for range 100 {
 		cmd := r.command()
 		results, effects := r.m.Apply(r.s, 1000, &storagev1.Entry{Term: r.term, StampMs: r.now, Commands: []*storagev1.Command{cmd}})
-		if got := results[0]; cmd.BeginSplit == nil && (!reflect.DeepEqual(got, Result{Refusal: SealedRefusal(s)}) || got.Refusal.Version != s.MapVersion) {
+		if got := results[0]; cmd.BeginSplit == nil && (!reflect.DeepEqual(got, result.Result{Refusal: partition.SealedRefusal(s)}) || got.Refusal.Version != s.MapVersion) {
 			t.Fatalf("%v: result %+v", cmd, got)
 		}
-		if !reflect.DeepEqual(effects, Effects{}) {
+		if !reflect.DeepEqual(effects, result.Effects{}) {
 			t.Fatalf("%v: effects %+v", cmd, effects)
 		}
 	}
@@ -129,7 +132,7 @@ func TestASealedShardRefusesCommandsAndKeepsItsChildren(t *testing.T) {
 		t.Fatal("the rows changed")
 	}
 	r.entry(r.leader())
-	if h, o := childrenOf(t, r.s); ReadMeta(r.s).LeaderTerm != r.term || h.hash() != heir.hash() || o.hash() != other.hash() {
+	if h, o := childrenOf(t, r.s); rows.ReadMeta(r.s).LeaderTerm != r.term || h.hash() != heir.hash() || o.hash() != other.hash() {
 		t.Fatal("a new leader was refused, or changed the children")
 	}
 }
@@ -139,7 +142,7 @@ func TestSplitDividesEveryFieldOfTheMetaRow(t *testing.T) {
 	parent := &storagev1.Meta{
 		Split: firstSplit(), Seal: &storagev1.Seal{Term: 9, AtMs: 9}, Released: &storagev1.Quarantine{UntilMs: 5, Executions: 5},
 		LeaderStore: "s", ZoneVersion: "a", ZoneTarget: "b", SkippedBy: []uint64{1}, Deferral: &storagev1.Deferral{ClockMs: 7},
-		RecurringIndexed: true, RecurringIndexCursor: JobKey("t", "a"), ReadyReorderCursor: []byte{KindReady}, FiguresCursor: []byte("a"),
+		RecurringIndexed: true, RecurringIndexCursor: keys.Job("t", "a"), ReadyReorderCursor: []byte{keys.KindReady}, FiguresCursor: []byte("a"),
 	}
 	fields := parent.ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
@@ -149,9 +152,9 @@ func TestSplitDividesEveryFieldOfTheMetaRow(t *testing.T) {
 		}
 	}
 	s := newMemState()
-	s.Set(MetaKey(), rows.MustEncode(parent.MarshalVT()))
-	heirRows, otherRows := SplitViews(s)
-	heir, other := ReadMeta(heirRows), ReadMeta(otherRows)
+	s.Set(keys.Meta(), rows.MustEncode(parent.MarshalVT()))
+	heirRows, otherRows := partition.SplitViews(s)
+	heir, other := rows.ReadMeta(heirRows), rows.ReadMeta(otherRows)
 
 	born := &storagev1.Meta{LeaderTerm: 9, LeaderSinceMs: 9, Birth: parent.Split}
 	forked := &storagev1.Meta{
@@ -201,11 +204,11 @@ func TestLeasesOfOneClaimExpireInBothChildren(t *testing.T) {
 // finishTaskIn completes the task "task" in all shards, and returns its count and the number of ready executions.
 func finishTaskIn(t *testing.T, shards []*recorder) (done, ready uint64) {
 	for _, r := range shards {
-		for !ReadTask(r.s, "task").Finished {
+		for !rows.ReadTask(r.s, "task").Finished {
 			r.entry(&storagev1.Command{StepTask: &storagev1.StepTask{Id: "task", Limit: 2}})
 		}
 		checkInvariants(t, r.s)
-		done, ready = done+ReadTask(r.s, "task").DoneCount, ready+r.m.Meta().Ready
+		done, ready = done+rows.ReadTask(r.s, "task").DoneCount, ready+r.m.Meta().Ready
 	}
 	return done, ready
 }
@@ -232,7 +235,7 @@ func TestADryRunOmitsExecutionsThatEndAfterASplit(t *testing.T) {
 	b.start(&storagev1.StartTask{Kind: cancelKind, DryRun: true})
 	b.apply(&storagev1.Command{StepTask: &storagev1.StepTask{Id: "task", Limit: 10}})
 	children := b.splitInHalf()
-	key, _ := rows.First(children[1].s, []byte{KindReady}, []byte{KindReady + 1})
+	key, _ := rows.First(children[1].s, []byte{keys.KindReady}, []byte{keys.KindReady + 1})
 	children[1].entry(&storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: keys.MustIdentity(key).String(), Hint: key}})
 	if done, ready := finishTaskIn(t, children); done != 9 || ready != 9 {
 		t.Fatalf("the dry run counted %d of %d executions", done, ready)
@@ -255,7 +258,7 @@ func TestLargePayloadsSurviveASplitDuringABulkCancellation(t *testing.T) {
 		t.Errorf("the task counted %d executions", done)
 	}
 	for i, r := range children {
-		if job, _ := GetJob(r.s, "t", halves.jobIn(i, "large")); !bytes.Equal(job.Payload, payload(i)) {
+		if job, _ := query.GetJob(r.s, "t", halves.jobIn(i, "large")); !bytes.Equal(job.Payload, payload(i)) {
 			t.Errorf("child %d has another payload, of %d bytes", i, len(job.Payload))
 		}
 	}
@@ -264,10 +267,10 @@ func TestLargePayloadsSurviveASplitDuringABulkCancellation(t *testing.T) {
 func TestACopyStepStaysWithinItsLimits(t *testing.T) {
 	parent := newMemState()
 	for i := range 5 {
-		parent.Set(EventKey(uint64(i)), []byte{1}) // ten bytes with its key
+		parent.Set(keys.Event(uint64(i)), []byte{1}) // ten bytes with its key
 	}
 	for _, tc := range []struct{ maxRows, maxBytes, want int }{{4, 100, 4}, {5, 100, 5}, {9, 30, 3}, {9, 29, 2}, {9, 9, 1}, {0, 0, 1}} {
-		c := copier{NewSplitCopy(firstSplit()), newMemState(), newMemState()}
+		c := copier{partition.NewSplitCopy(firstSplit()), newMemState(), newMemState()}
 		c.copy.Step(parent, c.children(), tc.maxRows, tc.maxBytes)
 		if n, size := c.copy.Copied(); int(n) != tc.want || size != 10*n || len(c.heir.keys) != tc.want || c.isDone() != (tc.want == 5) {
 			t.Errorf("%+v: copied %d rows of %d bytes, done: %t", tc, n, size, c.isDone())
@@ -282,19 +285,19 @@ func TestVerificationRejectsABadCopy(t *testing.T) {
 	}{
 		{"missing row", "copy for shard 2", func(c *copier, _ *memState) { c.heir.Delete([]byte(c.heir.keys[0])) }},
 		{"changed row", "copy for shard 3", func(c *copier, _ *memState) { c.other.values[c.other.keys[0]][1]++ }},
-		{"extra row", "copy for shard 3", func(c *copier, _ *memState) { c.other.Set(EventKey(0), nil) }},
-		{"unfinished", "not complete", func(c *copier, _ *memState) { c.copy = NewSplitCopy(firstSplit()) }},
-		{"another split", "not running", func(c *copier, _ *memState) { c.copy = NewSplitCopy(splitInto(1, 4, 1)) }},
+		{"extra row", "copy for shard 3", func(c *copier, _ *memState) { c.other.Set(keys.Event(0), nil) }},
+		{"unfinished", "not complete", func(c *copier, _ *memState) { c.copy = partition.NewSplitCopy(firstSplit()) }},
+		{"another split", "not running", func(c *copier, _ *memState) { c.copy = partition.NewSplitCopy(splitInto(1, 4, 1)) }},
 		{"damaged parent", "would be inconsistent", func(c *copier, parent *memState) {
 			for kind := keys.StateStart[0]; kind < keys.StateEnd[0]; kind++ {
-				if kind != KindMeta {
+				if kind != keys.KindMeta {
 					c.mirror(parent).Set([]byte{kind}, []byte{0xff})
 				}
 			}
 		}},
 	} {
 		b, c := newReadyShard(t, "at=1m"), &copier{}
-		b.expectCode(OK, beginSplit(firstSplit()))
+		b.expectCode(result.OK, beginSplit(firstSplit()))
 		c.step(t, b.s, 1000)
 		tc.damage(c, b.s)
 		if _, err := c.copy.Verify(b.s, c.heir, c.other); !strings.Contains(fmt.Sprint(err), tc.want) {
@@ -304,9 +307,9 @@ func TestVerificationRejectsABadCopy(t *testing.T) {
 }
 
 func TestTruncatedCopyProgressIsAnError(t *testing.T) {
-	encoded := NewSplitCopy(firstSplit()).Encode()
+	encoded := partition.NewSplitCopy(firstSplit()).Encode()
 	for n := range encoded {
-		if _, err := DecodeSplitCopy(encoded[:n]); err == nil {
+		if _, err := partition.DecodeSplitCopy(encoded[:n]); err == nil {
 			t.Errorf("%d of %d bytes were accepted", n, len(encoded))
 		}
 	}
@@ -314,16 +317,16 @@ func TestTruncatedCopyProgressIsAnError(t *testing.T) {
 
 func TestARescueCancelsASplitUnlessItHasSealed(t *testing.T) {
 	b := newReadyShard(t, "at=1m")
-	b.expectCode(OK, beginSplit(firstSplit()))
+	b.expectCode(result.OK, beginSplit(firstSplit()))
 	BeginHistory(b.s, 1000)
-	if meta := ReadMeta(b.s); meta.Split != nil || meta.CancelledHeir != 2 {
+	if meta := rows.ReadMeta(b.s); meta.Split != nil || meta.CancelledHeir != 2 {
 		t.Errorf("the split can continue: %v", meta)
 	}
 
 	b = newReadyShard(t, "at=1m")
 	b.splitInHalf()
 	BeginHistory(b.s, 1000)
-	if heir, other := childrenOf(t, b.s); ReadMeta(heir).Fencing != 1000 || ReadMeta(other).Fencing != 1000 {
+	if heir, other := childrenOf(t, b.s); rows.ReadMeta(heir).Fencing != 1000 || rows.ReadMeta(other).Fencing != 1000 {
 		t.Error("the children do not continue the rescued shard's numbers")
 	}
 }
@@ -331,7 +334,7 @@ func TestARescueCancelsASplitUnlessItHasSealed(t *testing.T) {
 func TestARestoreForgetsSplitsAndItsQuarantineRefusesThem(t *testing.T) {
 	b := newReadyShard(t, "at=1m")
 	want := restoredRows(t, b.s, b.now).hash()
-	b.expectCode(OK, beginSplit(firstSplit()))
+	b.expectCode(result.OK, beginSplit(firstSplit()))
 	running := b.s.clone()
 	merged, err := (&testCluster{slots: evenSlots(2), shards: b.splitInHalf()}).partition(1, uint64(b.now)*1000)
 	if err != nil {
@@ -339,13 +342,13 @@ func TestARestoreForgetsSplitsAndItsQuarantineRefusesThem(t *testing.T) {
 	}
 	for name, s := range map[string]*memState{"running": restoredRows(t, running, b.now), "sealed": restoredRows(t, b.s, b.now), "split": merged[0]} {
 		if s.hash() != want {
-			t.Errorf("%s: the restored rows differ from those of the unsplit shard: %v", name, ReadMeta(s))
+			t.Errorf("%s: the restored rows differ from those of the unsplit shard: %v", name, rows.ReadMeta(s))
 		}
 	}
 	b.s, b.m = merged[0], Open(1, merged[0])
-	b.expectCode(OK, &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1}})
-	b.expectCode(FailedPrecondition, beginSplit(firstSplit()))
-	b.expectCode(OK, cancelSplit(firstSplit()))
+	b.expectCode(result.OK, &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1}})
+	b.expectCode(result.FailedPrecondition, beginSplit(firstSplit()))
+	b.expectCode(result.OK, cancelSplit(firstSplit()))
 }
 
 func TestASequenceThatResumesDuringASplitIsNotCountedAsStalled(t *testing.T) {
@@ -357,7 +360,7 @@ func TestASequenceThatResumesDuringASplitIsNotCountedAsStalled(t *testing.T) {
 	f := newFollower()
 	for _, step := range r.steps() {
 		f.apply(f.prepare(step))
-		f.copier.step(t, f.memState, MaxBatch)
+		f.copier.step(t, f.memState, bound.MaxBatch)
 	}
 	f.copier.verify(t, f.memState)
 }

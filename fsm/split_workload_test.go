@@ -6,9 +6,12 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -18,12 +21,12 @@ func TestSplitShardsBehaveLikeTheUnsplitShard(t *testing.T) {
 	const deleteWithFewHints, requeueAtEndOfSequence = 1936725094415824228, 10874924154821474317
 	for _, seed := range append(seeds(t, 8), deleteWithFewHints, requeueAtEndOfSequence) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			w := &splitWorkload{t: t, whole: newRecorder(seed, MaxLevel), parts: newTestCluster(seed, 1), copies: map[*recorder]*copier{}}
+			w := &splitWorkload{t: t, whole: newRecorder(seed, bound.MaxLevel), parts: newTestCluster(seed, 1), copies: map[*recorder]*copier{}}
 			w.play(300)
-			w.split(0, 2, Slots/2)
+			w.split(0, 2, keys.Slots/2)
 			w.play(150)
 			second := int(seed % 2)
-			w.split(second, 4, uint32(Slots/4+second*Slots/2))
+			w.split(second, 4, uint32(keys.Slots/4+second*keys.Slots/2))
 			w.play(200)
 			w.finishBackgroundWork()
 			for _, targets := range []int{1, 4} {
@@ -50,7 +53,7 @@ type splitWorkload struct {
 	index  uint64
 }
 
-func (w *splitWorkload) apply(r *recorder, cmd *storagev1.Command) Result {
+func (w *splitWorkload) apply(r *recorder, cmd *storagev1.Command) result.Result {
 	if w.copies[r] == nil {
 		w.copies[r] = &copier{}
 	}
@@ -60,7 +63,7 @@ func (w *splitWorkload) apply(r *recorder, cmd *storagev1.Command) Result {
 	results, _ := r.m.Apply(w.copies[r].mirror(r.s), w.index, e)
 	w.copies[r].step(w.t, r.s, 8)
 	for _, lease := range results[0].Leases {
-		w.whole.lease[lease.Fencing] = ExecutionID(lease)
+		w.whole.lease[lease.Fencing] = keys.ExecutionID(lease)
 	}
 	return results[0]
 }
@@ -82,7 +85,7 @@ func (w *splitWorkload) split(index int, heirID, pivot uint32) {
 	heir, other := w.copies[parent].finish(w.t, parent.s)
 	w.parts.shards[index] = &recorder{rng: parent.rng, s: heir, m: Open(s.Heir, heir)}
 	w.parts.shards = append(w.parts.shards, &recorder{s: other, m: Open(s.Other, other)})
-	for slot := pivot; slot < Slots && w.parts.slots[slot] == uint32(index+1); slot++ {
+	for slot := pivot; slot < keys.Slots && w.parts.slots[slot] == uint32(index+1); slot++ {
 		w.parts.slots[slot] = uint32(len(w.parts.shards))
 	}
 	w.broadcast(w.whole.leader())
@@ -105,7 +108,7 @@ func (w *splitWorkload) play(commands int) {
 // task would also release what another pause has stopped, earlier in whole than in that shard.
 func (w *splitWorkload) finishPartialReleases() {
 	for _, task := range slices.Clone(w.whole.m.tasks.Releasing()) {
-		if slices.ContainsFunc(w.parts.shards, func(r *recorder) bool { return ReadTask(r.s, task.Id) == nil }) {
+		if slices.ContainsFunc(w.parts.shards, func(r *recorder) bool { return rows.ReadTask(r.s, task.Id) == nil }) {
 			w.broadcast(&storagev1.Command{StepTask: &storagev1.StepTask{Id: task.Id}})
 		}
 	}
@@ -118,17 +121,17 @@ func (w *splitWorkload) route(c *storagev1.Command) {
 	case c.Expand != nil:
 		sendEach(w, c, &c.Expand.Items, jobNamedBy)
 	case c.Claim != nil:
-		sendEach(w, c, &c.Claim.Picks, func(key []byte) JobRef {
-			if key[0] == KindTimer {
+		sendEach(w, c, &c.Claim.Picks, func(key []byte) keys.JobRef {
+			if key[0] == keys.KindTimer {
 				id := keys.MustTimer(key).ID
-				return JobRef{Tenant: id.Tenant, JobID: id.JobID}
+				return keys.JobRef{Tenant: id.Tenant, JobID: id.JobID}
 			}
 			return jobOfExecution(keys.MustIdentity(key).String())
 		})
 	case c.Heartbeats != nil:
-		sendEach(w, c, &c.Heartbeats.Items, func(h *storagev1.Heartbeat) JobRef { return jobOfExecution(h.ExecutionId) })
+		sendEach(w, c, &c.Heartbeats.Items, func(h *storagev1.Heartbeat) keys.JobRef { return jobOfExecution(h.ExecutionId) })
 	case c.Completions != nil:
-		sendEach(w, c, &c.Completions.Items, func(r *storagev1.Completion) JobRef { return jobOfExecution(r.ExecutionId) })
+		sendEach(w, c, &c.Completions.Items, func(r *storagev1.Completion) keys.JobRef { return jobOfExecution(r.ExecutionId) })
 	case c.RequeueDead != nil:
 		sendEach(w, c, &c.RequeueDead.ExecutionIds, jobOfExecution)
 	case c.PurgeDead != nil:
@@ -137,15 +140,15 @@ func (w *splitWorkload) route(c *storagev1.Command) {
 		w.send(c, jobOfExecution(c.CancelExecution.GetExecutionId()+c.RetryExecution.GetExecutionId()))
 	case c.DeleteJob != nil:
 		// A bulk delete would cancel what the hints miss, but only in the shards where it deletes a job itself.
-		c.DeleteJob.Hints, _ = LiveExecutionKeys(w.whole.s, c.DeleteJob.Tenant, c.DeleteJob.JobId, MaxBatch)
+		c.DeleteJob.Hints, _ = query.LiveExecutionKeys(w.whole.s, c.DeleteJob.Tenant, c.DeleteJob.JobId, bound.MaxBatch)
 	case c.StepTask != nil:
-		if task := ReadTask(w.whole.s, c.StepTask.Id); task.GetBackfill() != nil || len(w.parts.shards) == 1 {
+		if task := rows.ReadTask(w.whole.s, c.StepTask.Id); task.GetBackfill() != nil || len(w.parts.shards) == 1 {
 			w.send(c, jobNamedBy(task.GetFilter()))
 		} else {
 			if task.GetKind() == storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD {
 				w.purgeOvertaken()
 			}
-			c.StepTask.Limit = MaxBatch // the executions that one step requeues share a payload row
+			c.StepTask.Limit = bound.MaxBatch // the executions that one step requeues share a payload row
 			w.broadcast(c)
 		}
 	case c.Advance != nil:
@@ -169,7 +172,7 @@ func (w *splitWorkload) route(c *storagev1.Command) {
 // purgeOvertaken removes the dead letters that have left their sequences. A bulk requeue would number them differently in each shard.
 func (w *splitWorkload) purgeOvertaken() {
 	purge := &storagev1.Command{PurgeDead: &storagev1.PurgeDead{}}
-	rows.ScanKind(w.whole.s, KindDead, func(key, value []byte) bool {
+	rows.ScanKind(w.whole.s, keys.KindDead, func(key, value []byte) bool {
 		if e := rows.DecodeExecution(key, value); e.Template.Sequence != nil && !rows.HoldsPosition(e) {
 			purge.PurgeDead.ExecutionIds = append(purge.PurgeDead.ExecutionIds, keys.MustIdentity(key).String())
 		}
@@ -183,15 +186,17 @@ type jobNamer interface {
 	GetJobId() string
 }
 
-func jobNamedBy[T jobNamer](m T) JobRef { return JobRef{Tenant: m.GetTenant(), JobID: m.GetJobId()} }
+func jobNamedBy[T jobNamer](m T) keys.JobRef {
+	return keys.JobRef{Tenant: m.GetTenant(), JobID: m.GetJobId()}
+}
 
-func jobOfExecution(executionID string) JobRef {
-	id, _ := ParseExecutionID(executionID) // any shard refuses a malformed one
-	return JobRef{Tenant: id.Tenant, JobID: id.JobID}
+func jobOfExecution(executionID string) keys.JobRef {
+	id, _ := keys.ParseExecutionID(executionID) // any shard refuses a malformed one
+	return keys.JobRef{Tenant: id.Tenant, JobID: id.JobID}
 }
 
 // sendEach sends a batch one item at a time.
-func sendEach[T any](w *splitWorkload, c *storagev1.Command, items *[]T, jobOf func(T) JobRef) {
+func sendEach[T any](w *splitWorkload, c *storagev1.Command, items *[]T, jobOf func(T) keys.JobRef) {
 	for _, item := range *items {
 		*items = []T{item}
 		w.send(c, jobOf(item))
@@ -204,7 +209,7 @@ func (w *splitWorkload) alignNumbers(r *recorder) {
 }
 
 // send applies a command to the shard of a job, and compares the results.
-func (w *splitWorkload) send(c *storagev1.Command, job JobRef) {
+func (w *splitWorkload) send(c *storagev1.Command, job keys.JobRef) {
 	r := w.parts.shardOf(job.Tenant, job.JobID)
 	w.alignNumbers(r)
 	if got, want := describeResult(w.apply(r, c)), describeResult(w.apply(w.whole, c)); got != want {
@@ -212,8 +217,8 @@ func (w *splitWorkload) send(c *storagev1.Command, job JobRef) {
 	}
 }
 
-func describeResult(r Result) (text string) {
-	for _, item := range append(r.Items, Item{Refusal: r.Refusal}) {
+func describeResult(r result.Result) (text string) {
+	for _, item := range append(r.Items, result.Item{Refusal: r.Refusal}) {
 		refusal := item.Refusal
 		item.Refusal = nil
 		text += fmt.Sprintf("%+v %+v ", refusal, item)
@@ -236,11 +241,11 @@ func (w *splitWorkload) everyShard() []*recorder {
 
 // finishBackgroundWork completes the bulk tasks and counts the usage, which Check then compares with the rows.
 func (w *splitWorkload) finishBackgroundWork() {
-	for _, task := range Tasks(w.whole.s) {
+	for _, task := range rows.Tasks(w.whole.s) {
 		w.route(&storagev1.Command{StepTask: &storagev1.StepTask{Id: task.Id}})
 	}
 	for _, r := range w.everyShard() {
-		w.apply(r, &storagev1.Command{CountUsage: UsageBefore(r.s, func() bool { return true })})
+		w.apply(r, &storagev1.Command{CountUsage: permits.UsageBefore(r.s, func() bool { return true })})
 	}
 	w.compare()
 }
@@ -260,16 +265,16 @@ func (w *splitWorkload) compare() {
 func (c *testCluster) sharedSums() map[string]int64 {
 	sums := map[string]int64{}
 	for _, r := range c.shards {
-		for _, task := range Tasks(r.s) {
+		for _, task := range rows.Tasks(r.s) {
 			if !task.DryRun || task.Kind != cancelKind { // which starts again, and so counts at another time
 				sums["done by "+task.Id] += int64(task.DoneCount)
 			}
 		}
-		ScanUsage(r.s, func(u UsageRef) {
+		permits.ScanUsage(r.s, func(u result.UsageRef) {
 			sums["jobs of "+u.Tenant] += u.Usage.PendingJobs
 			sums["bytes of "+u.Tenant] += u.Usage.StoredBytes
 		})
-		r.s.Scan([]byte{KindMonitor}, []byte{KindMonitor + 1}, func(key, value []byte) bool {
+		r.s.Scan([]byte{keys.KindMonitor}, []byte{keys.KindMonitor + 1}, func(key, value []byte) bool {
 			sums[string(key)+string(value)]++
 			return true
 		})

@@ -7,7 +7,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 )
 
 // failer is a test: *testing.T or *rapid.T.
@@ -125,5 +126,5 @@ func (u uncounted) Get(key []byte) ([]byte, bool) {
 // checkInvariants holds the rows against everything that must be so after every entry.
 func checkInvariants(t failer, s *memState) {
 	t.Helper()
-	Check(uncounted{s}, func(v Violation) { t.Fatalf("%s", v) })
+	check.Shard(uncounted{s}, func(v check.Violation) { t.Fatalf("%s", v) })
 }

@@ -3,8 +3,9 @@ package fsm
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -12,8 +13,8 @@ import (
 func TestTenantsAreCounted(t *testing.T) {
 	r := recordLog(5, 300)
 	want, all, deleted := map[string]uint64{}, uint64(0), 0
-	r.s.Scan([]byte{KindJob}, PrefixEnd([]byte{KindJob}), func(key, value []byte) bool {
-		tenant, _, ok := keys.ParseJob(key, KindJob)
+	r.s.Scan([]byte{keys.KindJob}, keys.PrefixEnd([]byte{keys.KindJob}), func(key, value []byte) bool {
+		tenant, _, ok := keys.ParseJob(key, keys.KindJob)
 		j := &storagev1.Job{}
 		if err := j.UnmarshalVT(value); err != nil || !ok {
 			t.Fatal(err)
@@ -26,12 +27,12 @@ func TestTenantsAreCounted(t *testing.T) {
 		all++
 		return true
 	})
-	if len(want) < 2 || deleted == 0 || all != ReadMeta(r.s).GetJobs() {
+	if len(want) < 2 || deleted == 0 || all != rows.ReadMeta(r.s).GetJobs() {
 		t.Fatalf("jobs of %d tenants, %d in all, %d deleted: the log does not serve", len(want), all, deleted)
 	}
 	for _, budget := range []int{1, 3, 1 << 20} {
 		got := map[string]uint64{}
-		for _, c := range pages(t, func(cursor []byte) ([]TenantJobs, []byte) { return CountTenants(r.s, cursor, budget) }) {
+		for _, c := range pages(t, func(cursor []byte) ([]query.TenantJobs, []byte) { return query.CountTenants(r.s, cursor, budget) }) {
 			got[c.Tenant] += c.Jobs
 		}
 		for tenant, n := range want {

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -214,9 +216,9 @@ func TestMaxElapsedCountsFromTheFirstAttemptAfterAReleaseOrRequeue(t *testing.T)
 
 func TestAWorkersOwnReportOfARecordedTimeoutIsNotLate(t *testing.T) {
 	s := newTimedShard(t, "create at=1s timeout=5s attempts=1", fireAndClaim, "advance now=6s")
-	dead, _ := ListExecutions(s.s, selectState("t", storagev1.ExecutionState_EXECUTION_STATE_DEAD), nil, 1, 10)
-	id := ExecutionID(dead[0])
-	_, hint, _ := Find(s.s, id)
+	dead, _ := query.ListExecutions(s.s, selectState("t", storagev1.ExecutionState_EXECUTION_STATE_DEAD), nil, 1, 10)
+	id := keys.ExecutionID(dead[0])
+	_, hint, _ := query.Find(s.s, id)
 	for _, c := range []struct {
 		message string
 		stale   uint64

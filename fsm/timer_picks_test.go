@@ -7,24 +7,26 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // timerMirror is a leader's copy of the timer rows, by key.
-type timerMirror map[string]TimerWork
+type timerMirror map[string]rows.TimerWork
 
 func readTimerMirror(s *memState) timerMirror {
 	mirror := timerMirror{}
-	s.Scan([]byte{KindTimer}, []byte{KindTimer + 1}, func(key, value []byte) bool {
-		mirror[string(key)], _ = ReadTimerWork(uncounted{s}, key, value) // a damaged row has no work
+	s.Scan([]byte{keys.KindTimer}, []byte{keys.KindTimer + 1}, func(key, value []byte) bool {
+		mirror[string(key)], _ = rows.ReadTimerWork(uncounted{s}, key, value) // a damaged row has no work
 		return true
 	})
 	return mirror
 }
 
 // follow applies an entry's changes, which must have the same result as reading the rows again.
-func (mirror timerMirror) follow(t failer, s *memState, commands []*storagev1.Command, changes []TimerChange) {
+func (mirror timerMirror) follow(t failer, s *memState, commands []*storagev1.Command, changes []rows.TimerChange) {
 	isRepair := slices.ContainsFunc(commands, func(c *storagev1.Command) bool { return c.Repair != nil })
 	for _, c := range changes {
 		if c.IsRemoved {
@@ -36,7 +38,7 @@ func (mirror timerMirror) follow(t failer, s *memState, commands []*storagev1.Co
 	stored := readTimerMirror(s)
 	for key, want := range stored {
 		got, ok := mirror[key]
-		if ok && isRepair && got.ReadyKey == nil && keys.MustTimer([]byte(key)).Kind == TimerRecurring {
+		if ok && isRepair && got.ReadyKey == nil && keys.MustTimer([]byte(key)).Kind == keys.TimerRecurring {
 			continue // a repair reports no work for it, so it fires without waiting for a pick
 		}
 		if !ok || !bytes.Equal(got.ReadyKey, want.ReadyKey) || got.CanWait != want.CanWait || got.UnblockedMS != want.UnblockedMS {
@@ -56,24 +58,24 @@ func (m *modelTest) claimTimers(n int, candidates []*modelExecution) (granted in
 		if granted == n || work.ReadyKey == nil || m.oneIn(3) {
 			continue
 		}
-		if timer.Kind == TimerOneShot && m.oneIn(2) {
-			key = JobKey(timer.ID.Tenant, timer.ID.JobID)
+		if timer.Kind == keys.TimerOneShot && m.oneIn(2) {
+			key = keys.Job(timer.ID.Tenant, timer.ID.JobID)
 		}
 		r := m.must(&storagev1.Command{Claim: &storagev1.Claim{ClaimId: "c", Worker: "w", Queues: []string{"q"}, Picks: [][]byte{key}}})
 		expectEqual(m, "fired timers", r.Fired, 1)
 		m.granted(r.Leases, candidates)
 		granted += len(r.Leases)
-		if timer.Kind == TimerRecurring && len(r.Leases) == 1 {
+		if timer.Kind == keys.TimerRecurring && len(r.Leases) == 1 {
 			for _, ref := range m.effects.Ready {
 				candidates = slices.DeleteFunc(candidates, func(e *modelExecution) bool { return e.id == keys.MustIdentity(ref.Key) })
 			}
 		}
 		for _, e := range r.Leases {
 			predicted := keys.MustIdentity(work.ReadyKey)
-			if e = e.CloneVT(); timer.Kind == TimerRecurring && m.jobs[e.JobId].verdicts[predicted.NominalMS] == "skipped" {
+			if e = e.CloneVT(); timer.Kind == keys.TimerRecurring && m.jobs[e.JobId].verdicts[predicted.NominalMS] == "skipped" {
 				e.NominalMs = predicted.NominalMS // a later occurrence runs instead of a missed one
 			}
-			expectEqual(m, "predicted ready key", string(work.ReadyKey), string(ReadyKey(e)))
+			expectEqual(m, "predicted ready key", string(work.ReadyKey), string(keys.Ready(e)))
 			if LeaseBytes(e) > work.LeaseBytes {
 				m.t.Fatalf("the lease has %d bytes, but at most %d were predicted", LeaseBytes(e), work.LeaseBytes)
 			}
@@ -90,7 +92,7 @@ func buildPick(sc *script, a args) *storagev1.Command {
 	}
 	if a.has("jobs") {
 		for id := range strings.SplitSeq(a.m["jobs"], ",") {
-			c.Picks = append(c.Picks, JobKey("t", id))
+			c.Picks = append(c.Picks, keys.Job("t", id))
 		}
 	}
 	return &storagev1.Command{Claim: c}
@@ -110,13 +112,13 @@ func TestKeyBudgetOfTimerPicks(t *testing.T) {
 
 	b.apply(createMany(n, 1, b.now))
 	b.s.resetCounts()
-	b.apply(claimOf(JobKey("tenant", fmt.Sprintf("job-%08d", n))))
+	b.apply(claimOf(keys.Job("tenant", fmt.Sprintf("job-%08d", n))))
 	b.spends("pick a job: also reading its row", map[string]int{"get j": 1, "get t": 1, "-t": 1, "+l": 1, "+t": 1, "+m": 1, "+e": 1})
 }
 
 func TestAClaimSkipsMalformedPicksAndLeasesAJobOfItsOwnEntry(t *testing.T) {
 	sc := newScript(t)
-	claim := claimOf(nil, []byte{KindTimer}, []byte{KindJob}, MetaKey(), JobKey("t", "a"))
+	claim := claimOf(nil, []byte{keys.KindTimer}, []byte{keys.KindJob}, keys.Meta(), keys.Job("t", "a"))
 	if r := sc.apply(commands["create"](sc, parseArgs(t, "create id=a delay=0s")), claim)[1]; len(r.Leases) != 1 || r.Fired != 1 {
 		t.Errorf("got %+v, want one lease", r)
 	}
@@ -130,15 +132,15 @@ func TestTheClaimsOfAnEntryShareOneBoundOnWork(t *testing.T) {
 	}
 	sc.now += overdue * 1000
 	// Each claim also names a timer of the present, so all the overdue runs go before its last pick.
-	latest := keys.JobTimer(sc.now, TimerOneShot, "t", "gone")
+	latest := keys.JobTimer(sc.now, keys.TimerOneShot, "t", "gone")
 	var claims []*storagev1.Command
 	for picks := range slices.Chunk(timerKeys(sc.s, func(keys.Timer) bool { return true }), 8) {
 		claims = append(claims, claimOf(append(picks, latest)...))
 	}
 	for entries := uint64(1); entries <= 2; entries++ {
 		sc.apply(claims...)
-		if meta := sc.m.Meta(); meta.Ready+meta.Leased != entries*MaxBatch {
-			t.Errorf("%d executions after %d entries, want %d for each", meta.Ready+meta.Leased, entries, MaxBatch)
+		if meta := sc.m.Meta(); meta.Ready+meta.Leased != entries*bound.MaxBatch {
+			t.Errorf("%d executions after %d entries, want %d for each", meta.Ready+meta.Leased, entries, bound.MaxBatch)
 		}
 	}
 }

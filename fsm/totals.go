@@ -1,6 +1,9 @@
 package fsm
 
-import storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+import (
+	"github.com/carillon-scheduler/carillon/fsm/series"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
 
 // Totals counts the events of a shard. Every replica of a shard has the same totals after the same log entry.
 type Totals struct {
@@ -9,7 +12,7 @@ type Totals struct {
 	// Fired counts occurrences that became executions, and Late those among them that the catch-up policy made.
 	Fired, Late uint64
 	// Skipped counts occurrences without an execution, by reason in the order of Whys.
-	Skipped [len(Whys)]uint64
+	Skipped [len(series.Whys)]uint64
 	// Claimed counts leases, and Lost those that expired.
 	Claimed, Lost uint64
 	// Succeeded, Failed and Retried count attempts.

@@ -3,6 +3,7 @@ package fsm
 import (
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -17,7 +18,7 @@ func TestGrowthOfEveryTotalIsAdded(t *testing.T) {
 		})
 	}
 	sum := times(1)
-	if want := (Totals{1, 2, 3, 4, [len(Whys)]uint64{5, 6}, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22}); sum != want {
+	if want := (Totals{1, 2, 3, 4, [len(series.Whys)]uint64{5, 6}, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22}); sum != want {
 		t.Errorf("totals %+v, want %+v", sum, want)
 	}
 	if sum.AddGrowth(times(10), times(12)); sum != times(3) {

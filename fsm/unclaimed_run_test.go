@@ -6,7 +6,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -52,7 +56,7 @@ func TestAnUnclaimedRunTakesNewSteps(t *testing.T) {
 		r.must(updateOfTemplate(&storagev1.Template{Steps: steps, FairnessKey: "f"}, "steps", "fairness_key"))
 		r.runInOrder(strings.Fields(want)...)
 		r.expectState(r.executionOf("j"), "succeeded")
-		r.expectNoRowsAfter(2*bound.DefaultRetentionMS, KindRun, KindStep)
+		r.expectNoRowsAfter(2*bound.DefaultRetentionMS, keys.KindRun, keys.KindStep)
 	}
 }
 
@@ -70,20 +74,20 @@ func TestAnUnclaimedRunTakesANewStartDeadlineButNoNewTime(t *testing.T) {
 
 func TestARunThatWasClaimedInTheSameEntryIsNotChanged(t *testing.T) {
 	r, claim := shardWithUnclaimedRun(t, "a", "b"), &storagev1.Claim{ClaimId: "c", Worker: "w"}
-	ScanReady(r.s, nil, nil, func(ref ReadyRef) bool { claim.Picks = append(claim.Picks, ref.Key); return false })
+	query.ScanReady(r.s, nil, nil, func(ref result.ReadyRef) bool { claim.Picks = append(claim.Picks, ref.Key); return false })
 	r.entry(&storagev1.Command{Claim: claim}, updateOfTemplate(&storagev1.Template{Payload: []byte("new")}, "payload"))
 	r.expectLeases("b")
 }
 
 func TestAnEntryChangesABoundedNumberOfSteps(t *testing.T) {
 	var names []string
-	for i := range MaxSteps {
+	for i := range bound.MaxSteps {
 		names = append(names, fmt.Sprint("s", i))
 	}
 	r, update := shardWithUnclaimedRun(t, names...), updateOfTemplate(&storagev1.Template{Priority: 1}, "priority")
 	r.entry(slices.Repeat([]*storagev1.Command{update}, 20)...)
-	if applied := ReadJob(r.s, "t", "j").Version - 1; applied != 3 {
-		t.Errorf("one entry applied %d updates of %d steps", applied, MaxSteps)
+	if applied := rows.ReadJob(r.s, "t", "j").Version - 1; applied != 3 {
+		t.Errorf("one entry applied %d updates of %d steps", applied, bound.MaxSteps)
 	}
 	r.must(update)
 }

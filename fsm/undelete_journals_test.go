@@ -5,7 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -42,7 +44,7 @@ func TestAnUndeletedPausedJobKeepsItsEarlySignals(t *testing.T) {
 		parts := p.backUp()
 		mistake(r)
 		p.undelete("RESTORED", parts...)
-		if found, _ := FindOneShot(p.s, "t", "order"); !found.Paused || !found.Execution.HasJournal {
+		if found, _ := query.FindOneShot(p.s, "t", "order"); !found.Paused || !found.Execution.HasJournal {
 			t.Errorf("found %+v", found)
 		}
 		p.must(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
@@ -70,7 +72,7 @@ func TestUndeleteWaitsUntilAnExpiredJournalIsRemoved(t *testing.T) {
 	p.deleteAllJobs()
 	p.now += 10 * bound.DayMS
 	p.undelete("BUSY", parts...)
-	p.expectNoRowsAfter(0, KindExtended)
+	p.expectNoRowsAfter(0, keys.KindExtended)
 	p.undelete("RESTORED", parts...)
 	p.requeueByID(p.id)
 	p.expectReplay("charge approval:PENDING")

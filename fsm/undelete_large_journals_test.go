@@ -5,7 +5,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/undelete"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -34,7 +37,7 @@ func waitingWithLargeJournal(
 	r durableShard, e *storagev1.Execution, fill func(durableShard, *storagev1.Execution) []string,
 ) (purchase, string) {
 	replay := strings.Join(append(fill(r, e), "approval:PENDING"), " ")
-	return purchase{r.orderingShard, ExecutionID(e), e}.awaitApproval(), replay
+	return purchase{r.orderingShard, keys.ExecutionID(e), e}.awaitApproval(), replay
 }
 
 func TestUndeleteRestoresAJournalThatExceedsALogEntry(t *testing.T) {
@@ -46,7 +49,7 @@ func TestUndeleteRestoresAJournalThatExceedsALogEntry(t *testing.T) {
 				parts := p.backUp()
 				p.wipeTenant()
 				for _, part := range parts {
-					if got := outcomeOf(PreviewUndelete(p.s, undeleteCommand(part).UndeleteJobs, p.now).Items[0]); got != "RESTORED" {
+					if got := outcomeOf(undelete.Preview(p.s, undeleteCommand(part).UndeleteJobs, p.now).Items[0]); got != "RESTORED" {
 						t.Fatalf("a dry run reports %s", got)
 					}
 				}
@@ -57,8 +60,8 @@ func TestUndeleteRestoresAJournalThatExceedsALogEntry(t *testing.T) {
 					r.setJobState("order", storagev1.JobState_JOB_STATE_PAUSED)
 				}
 				p.housekeepAfter(2 * bound.DayMS)
-				if found, _, _ := Find(p.s, p.id); JournalLength(p.s, found) != strings.Count(replay, " ")+1 {
-					t.Fatalf("the journal has %d entries", JournalLength(p.s, found))
+				if found, _, _ := query.Find(p.s, p.id); query.JournalLength(p.s, found) != strings.Count(replay, " ")+1 {
+					t.Fatalf("the journal has %d entries", query.JournalLength(p.s, found))
 				}
 				if kind != "recurring" {
 					p.requeueByID(p.executionOf("order"))
@@ -93,7 +96,7 @@ func TestUndeleteNeverRestoresPartOfAJournal(t *testing.T) {
 			t.Fatalf("the job is %s without all pages of its journal", got)
 		}
 	}
-	p.expectNoRowsAfter(2*bound.DayMS, KindExtended)
+	p.expectNoRowsAfter(2*bound.DayMS, keys.KindExtended)
 	p.undelete("RESTORED", earlier...)
 	p.requeueByID(p.id)
 	p.expectReplay(replay)
@@ -104,11 +107,11 @@ func TestALargeJournalInABackupOfLevel4ReturnsWhole(t *testing.T) {
 	r.createJob("order", everyMinute(), nil)
 	p, replay := waitingWithLargeJournal(r, r.fireAfter(bound.MinuteMS, 1)[0], fillWithValues)
 	parts := p.backUp()
-	p.must(raiseTo(BaseLevel))
+	p.must(raiseTo(bound.BaseLevel))
 	p.wipeTenant()
 	p.undelete("RESTORED", parts...)
-	if found, _, _ := Find(p.s, p.id); JournalLength(p.s, found) != strings.Count(replay, " ")+1 {
-		t.Errorf("the journal has %d entries", JournalLength(p.s, found))
+	if found, _, _ := query.Find(p.s, p.id); query.JournalLength(p.s, found) != strings.Count(replay, " ")+1 {
+		t.Errorf("the journal has %d entries", query.JournalLength(p.s, found))
 	}
 }
 
@@ -118,6 +121,6 @@ func TestAnUndeletedCleanupKeepsItsCancellation(t *testing.T) {
 	parts := r.backUp()
 	r.wipeTenant()
 	r.undelete("RESTORED", parts...)
-	r.requeueByID(ExecutionID(e))
+	r.requeueByID(keys.ExecutionID(e))
 	r.leaseCleanup()
 }

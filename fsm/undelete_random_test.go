@@ -10,12 +10,14 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/undelete"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 func savedParts(t failer, backup *memState, f *storagev1.Selection) (parts []*storagev1.SavedJob) {
-	err := SaveJobs(backup, f, func(part *storagev1.SavedJob, _ []string) (bool, error) {
+	err := undelete.Save(backup, f, func(part *storagev1.SavedJob, _ []string) (bool, error) {
 		parts = append(parts, part)
 		return true, nil
 	})
@@ -53,7 +55,7 @@ func (r *recorder) deleteAndUndelete(t *testing.T, n int) {
 	for range 2 {
 		for batch := range slices.Chunk(parts, 3) {
 			c := undeleteCommand(batch...)
-			for i, item := range PreviewUndelete(r.s, c.UndeleteJobs, r.now).Items {
+			for i, item := range undelete.Preview(r.s, c.UndeleteJobs, r.now).Items {
 				if strings.Contains(item.Undeleted.Reason, "inconsistent") {
 					t.Fatalf("%s: %v", item.Undeleted.Reason, batch[i])
 				}
@@ -136,7 +138,7 @@ func (m *modelTest) deleteAndUndelete(j *modelJob) {
 	}
 	parts := slices.DeleteFunc(savedParts(m.t, m.s.clone(), &storagev1.Selection{Tenant: "t", IdPrefix: j.id}),
 		func(part *storagev1.SavedJob) bool { return part.JobId != j.id })
-	hints, _ := LiveExecutionKeys(m.s, "t", j.id, MaxBatch)
+	hints, _ := query.LiveExecutionKeys(m.s, "t", j.id, bound.MaxBatch)
 	m.must(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "t", JobId: j.id, Hints: hints}})
 	for _, want := range []string{"RESTORED", "PRESENT"} {
 		for _, part := range parts {

@@ -7,12 +7,17 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/undelete"
 	"github.com/carillon-scheduler/carillon/internal/api/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-func outcomeOf(item Item) string {
+func outcomeOf(item result.Item) string {
 	return strings.TrimPrefix(item.Undeleted.Outcome.String(), "UNDELETE_OUTCOME_")
 }
 
@@ -26,7 +31,7 @@ func (r orderingShard) undelete(want string, parts ...*storagev1.SavedJob) {
 	r.t.Helper()
 	for _, part := range parts {
 		c := undeleteCommand(part)
-		preview := PreviewUndelete(r.s, c.UndeleteJobs, r.now).Items[0].Undeleted
+		preview := undelete.Preview(r.s, c.UndeleteJobs, r.now).Items[0].Undeleted
 		if item := r.must(c).Items[0]; outcomeOf(item) != want || !proto.Equal(preview, item.Undeleted) {
 			r.t.Fatalf("%s: got %v after the preview %v, want %s", part.JobId, item.Undeleted, preview, want)
 		}
@@ -64,7 +69,7 @@ func TestUndeleteRunsOnlyWhatCannotHaveRun(t *testing.T) {
 			r.expectState(r.executionOf(id), state)
 		}
 		for _, part := range parts {
-			if j := ReadJob(r.s, "t", part.JobId); !proto.Equal(j, part.Job) {
+			if j := rows.ReadJob(r.s, "t", part.JobId); !proto.Equal(j, part.Job) {
 				t.Errorf("%s: job %s is %v, want %v", name, part.JobId, j, part.Job)
 			}
 		}
@@ -82,7 +87,7 @@ func TestUndeleteWaitsForTheDeletionAndItsWorkers(t *testing.T) {
 	r.report(e, "failed", 0)
 	r.undelete("RESTORED", parts...)
 	r.expectLeases()
-	r.requeueByID(ExecutionID(e))
+	r.requeueByID(keys.ExecutionID(e))
 	r.runInOrder("a")
 }
 
@@ -95,7 +100,7 @@ func TestAJobTriggeredAfterItsBackupCanBeUndeletedTwiceWithoutATombstone(t *test
 		r.must(completeAll(r.expectLeases("a"), outcome))
 		for range 2 {
 			r.deleteAllJobs()
-			r.expectNoRowsAfter(2*bound.DayMS, KindJob)
+			r.expectNoRowsAfter(2*bound.DayMS, keys.KindJob)
 			r.undelete("RESTORED", parts...)
 			parts = r.backUp()
 		}
@@ -110,7 +115,7 @@ func TestUndeleteNeverRunsAJobThatFinishedAndExpired(t *testing.T) {
 	finished := r.backUp()
 	r.housekeepAfter(3 * bound.HourMS)
 	r.undelete("EXPIRED", pending...)
-	r.expectNoRowsAfter(2*bound.DayMS, KindJob)
+	r.expectNoRowsAfter(2*bound.DayMS, keys.KindJob)
 	r.undelete("EXPIRED", finished...)
 	r.undelete("RESTORED", pending...)
 	r.expectState(r.executionOf("a"), "dead")
@@ -124,7 +129,7 @@ func TestUndeleteKeepsAPayloadThatWasReplacedAfterTheBackup(t *testing.T) {
 	r.deleteAllJobs()
 	r.undelete("RESTORED", parts...)
 	r.housekeepAfter(40 * bound.DayMS)
-	r.expectRows(KindBlob, 1)
+	r.expectRows(keys.KindBlob, 1)
 }
 
 func TestUndeleteInPartsCanBeInterruptedAndRepeated(t *testing.T) {
@@ -209,7 +214,7 @@ func TestUndeleteHoldsARetryThatMayHaveBeenStartedEarly(t *testing.T) {
 	r.createJob("a", &storagev1.Schedule{}, func(c *storagev1.CreateJob) { c.Template.Retry.MaxAttempts = 2 })
 	r.report(r.expectLeases("a")[0], "failed", bound.HourMS)
 	parts, id := r.backUp(), r.executionOf("a")
-	_, key, _ := Find(r.s, id)
+	_, key, _ := query.Find(r.s, id)
 	r.must(&storagev1.Command{RetryExecution: &storagev1.RetryExecution{ExecutionId: id, Hint: key}})
 	r.runInOrder("a")
 	r.wipeTenant()
@@ -227,7 +232,7 @@ func TestUndeleteHoldsAJobThatRanEarlyAndLeftNoRecord(t *testing.T) {
 			Tenant: "t", JobId: "a", Fields: []string{"schedule"}, Schedule: &storagev1.Schedule{AtMs: r.now},
 		}})
 		r.runInOrder("a")
-		r.expectNoRowsAfter(3*bound.HourMS, KindJob)
+		r.expectNoRowsAfter(3*bound.HourMS, keys.KindJob)
 		r.now = parts[0].SavedMs + ageMS // after a day, it looks like a deleted job whose tombstone has expired
 		got := r.must(undeleteCommand(parts...)).Items[0].Undeleted
 		r.expectState(r.executionOf("a"), want)
@@ -261,7 +266,7 @@ func TestUndeleteAcceptsAHundredPayloadsOfDeadLetters(t *testing.T) {
 			}})
 		}
 		r.deleteAllJobs()
-		r.expectRows(KindBlob, payloads)
+		r.expectRows(keys.KindBlob, payloads)
 		r.undelete(want, parts...)
 	}
 }
@@ -272,7 +277,7 @@ func TestUndeleteCopiesARunOf248Steps(t *testing.T) {
 		r.listItems(fmt.Sprint(steps - 1))
 		r.leaseAll()
 		var got string
-		err := SaveJobs(r.s, &storagev1.Selection{Tenant: "t"}, func(_ *storagev1.SavedJob, omitted []string) (bool, error) {
+		err := undelete.Save(r.s, &storagev1.Selection{Tenant: "t"}, func(_ *storagev1.SavedJob, omitted []string) (bool, error) {
 			got, _, _ = strings.Cut(strings.Join(omitted, ""), " of execution")
 			return true, nil
 		})
@@ -305,7 +310,7 @@ func TestUndeleteLosesNothingOfAJobThatWasDeletedAgainBetweenItsParts(t *testing
 	r.deleteAllJobs()
 	r.undelete("RESTORED", parts[0])
 	r.now++
-	hints, _ := LiveExecutionKeys(r.s, "t", "a", MaxBatch)
+	hints, _ := query.LiveExecutionKeys(r.s, "t", "a", bound.MaxBatch)
 	r.must(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "t", JobId: "a", Hints: hints}})
 	r.undelete("RESTORED", parts...)
 	if meta := r.m.Meta(); meta.Ready+meta.Dead != backlog {

@@ -5,8 +5,10 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -43,9 +45,9 @@ func TestEffectsFollowAChangedReadyExecution(t *testing.T) {
 		"three moves":    {to("b"), to("a"), to("b")},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := shardWithDueJob(t, MaxLevel)
+			s := shardWithDueJob(t, bound.MaxLevel)
 			rows := func() (keys [][]byte) {
-				ScanReady(s.rows, nil, nil, func(ref ReadyRef) bool { keys = append(keys, ref.Key); return true })
+				query.ScanReady(s.rows, nil, nil, func(ref result.ReadyRef) bool { keys = append(keys, ref.Key); return true })
 				return keys
 			}
 			known := rows()
@@ -70,7 +72,7 @@ func TestEffectsFollowAChangedReadyExecution(t *testing.T) {
 }
 
 func TestTheStartDeadlineFollowsAChangedExecution(t *testing.T) {
-	s := shardWithDueJob(t, MaxLevel)
+	s := shardWithDueJob(t, bound.MaxLevel)
 	s.do(updateOfTemplate(&storagev1.Template{Queue: "b", StartDeadlineMs: 2 * bound.HourMS}, "queue", "start_deadline"))
 	for _, want := range []uint64{1, 0} {
 		s.nowMS += bound.HourMS

@@ -5,9 +5,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/query"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/base/truncate"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -34,7 +36,7 @@ func (r orderingShard) listItems(items string) (runID string) {
 	r.t.Helper()
 	list := r.expectLeases("list")[0]
 	r.succeedWith(list, items)
-	return RunID(list)
+	return query.RunID(list)
 }
 
 // Case W3.
@@ -64,15 +66,15 @@ func TestARequeuedRunRepeatsOnlyTheFailedItemWithItsOriginalDefinition(t *testin
 	r.must(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
 		Tenant: "t", JobId: "billing", Fields: []string{"steps"}, Template: &storagev1.Template{Steps: []*storagev1.Step{{Name: "new"}}},
 	}})
-	r.expectRefusal(&storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{ExecutionID(items[1])}}}, "id of its run")
+	r.expectRefusal(&storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{keys.ExecutionID(items[1])}}}, "id of its run")
 	r.expectRefusal(&storagev1.Command{RequeueDead: &storagev1.RequeueDead{
 		ExecutionIds: []string{run}, Order: &storagev1.DeadLetterOrder{HasPayload: true, KeepSteps: []string{"charge"}},
 	}}, "original definition")
 
 	r.resumeKeeping(run, "charge")
 	again := r.expectLeases(`charge {"b": [1,2]}`)[0]
-	if ExecutionID(again) != ExecutionID(items[1]) || again.Attempt != 2 {
-		t.Errorf("the item ran again as attempt %d of %s", again.Attempt, ExecutionID(again))
+	if keys.ExecutionID(again) != keys.ExecutionID(items[1]) || again.Attempt != 2 {
+		t.Errorf("the item ran again as attempt %d of %s", again.Attempt, keys.ExecutionID(again))
 	}
 	r.succeedWith(again, "")
 	r.runInOrder(`report {"count":3}`)
@@ -102,21 +104,21 @@ func TestACancelledRunStartsNothingMoreAndLeavesNoRows(t *testing.T) {
 	if item := r.cancelByID(run); !item.CancelRequested {
 		t.Errorf("the cancellation returned %+v", item)
 	}
-	r.expectState(ExecutionID(items[1]), "cancelled")
+	r.expectState(keys.ExecutionID(items[1]), "cancelled")
 	r.expectLeases()
 	r.expectState(run, "running")
-	if r.beatWithLogs(items[2], nil); !r.expectState(ExecutionID(items[2]), "leased").CancelRequested {
+	if r.beatWithLogs(items[2], nil); !r.expectState(keys.ExecutionID(items[2]), "leased").CancelRequested {
 		t.Error("the worker was not asked to stop")
 	}
 	r.report(items[2], "failed", 0)
 	r.expectState(run, "cancelled")
 	r.expectLeases()
-	r.expectNoRowsAfter(5*bound.DayMS, KindRun, KindStep, KindHeld, KindEnded, KindAttemptLog, KindExpiry)
+	r.expectNoRowsAfter(5*bound.DayMS, keys.KindRun, keys.KindStep, keys.KindHeld, keys.KindEnded, keys.KindAttemptLog, keys.KindExpiry)
 }
 
 // The bounds of case W2. Package integration runs it across a failover and a split.
 func TestEntriesStayBoundedInAWideRun(t *testing.T) {
-	const steps, items = 3, MaxParallelism
+	const steps, items = 3, bound.MaxParallelism
 	r := startBilling(t, func(c *storagev1.CreateJob) {
 		c.Template.Steps = c.Template.Steps[:1]
 		for i := range steps {
@@ -137,26 +139,26 @@ func TestEntriesStayBoundedInAWideRun(t *testing.T) {
 		}
 	}
 	r.expectState(run, "succeeded")
-	rows.Each(r.s, []byte{KindEvent}, func(record *storagev1.EventRecord) {
+	rows.Each(r.s, []byte{keys.KindEvent}, func(record *storagev1.EventRecord) {
 		changed := map[string]bool{}
 		for _, ev := range record.Events {
 			changed[ev.Discriminator] = true
 		}
-		if len(changed) > MaxBatch {
+		if len(changed) > bound.MaxBatch {
 			t.Errorf("entry %d changed %d executions", record.Index, len(changed))
 		}
 	})
 	before := len(r.s.keys)
-	if r.housekeepAfter(5 * bound.DayMS); before-len(r.s.keys) > MaxBatch+2 { // the job and the run's history
+	if r.housekeepAfter(5 * bound.DayMS); before-len(r.s.keys) > bound.MaxBatch+2 { // the job and the run's history
 		t.Errorf("one entry removed %d rows", before-len(r.s.keys))
 	}
-	r.expectNoRowsAfter(0, KindRun, KindStep)
+	r.expectNoRowsAfter(0, keys.KindRun, keys.KindStep)
 }
 
 func TestInvalidItemsFailTheStep(t *testing.T) {
 	for items, want := range map[string]string{
 		"a b c": "is neither a JSON array", `{"a":1}`: "is neither a JSON array", "null null": "is neither a JSON array",
-		fmt.Sprint(MaxRunItems + 1):                                "would give the run more than 100000 items",
+		fmt.Sprint(bound.MaxRunItems + 1):                          "would give the run more than 100000 items",
 		string(truncate.Middle([]byte("[1"), []byte("2]"), 1<<20)): "was truncated",
 		string(truncate.Unavailable("not JSON")):                   "could not be encoded",
 	} {
@@ -168,7 +170,7 @@ func TestInvalidItemsFailTheStep(t *testing.T) {
 		}
 	}
 	r := startBilling(t, nil)
-	r.listItems(fmt.Sprint(MaxRunItems))
+	r.listItems(fmt.Sprint(bound.MaxRunItems))
 	r.expectLeases("charge 0", "charge 1")
 }
 
@@ -185,7 +187,7 @@ func TestSeveralResultsArePassedAsOneObjectOfLimitedSize(t *testing.T) {
 		r.report(roots[1], "final", 0)
 		if r.succeedWith(roots[0], output); wantError == "" {
 			r.runInOrder(`join {"a":` + longest + `,"b":null}`)
-		} else if e := r.expectState(RunID(roots[0]), "dead"); !strings.Contains(e.Error, wantError) {
+		} else if e := r.expectState(query.RunID(roots[0]), "dead"); !strings.Contains(e.Error, wantError) {
 			t.Errorf("got the error %q, want %q", e.Error, wantError)
 		}
 	}
@@ -239,7 +241,7 @@ func TestStepIdsAndNewGaugesAreRefusedBelowTheirLevel(t *testing.T) {
 		t.Error("the gauge was repaired")
 	}
 	for _, res := range results[2:4] {
-		if refusal := res.Items[0].Refusal; refusal.Code != InvalidArgument {
+		if refusal := res.Items[0].Refusal; refusal.Code != result.InvalidArgument {
 			t.Errorf("got %+v", refusal)
 		}
 	}
@@ -253,7 +255,7 @@ func TestStepsHaveTheSameIdsAfterARestoreAsInTheOldCluster(t *testing.T) {
 	r.release(storagev1.ReleaseMode_RELEASE_MODE_DEAD_LETTERS, r.now, 1)
 	r.requeueByID(run)
 	r.listItems("1")
-	if got, want := ExecutionID(r.expectLeases("charge 0")[0]), ExecutionID(old.expectLeases("charge 0")[0]); got != want {
+	if got, want := keys.ExecutionID(r.expectLeases("charge 0")[0]), keys.ExecutionID(old.expectLeases("charge 0")[0]); got != want {
 		t.Errorf("the item is %s, but was %s", got, want)
 	}
 }
@@ -305,11 +307,11 @@ func TestAnOverlapPolicyCancelsAllRunsThatWereTriggeredTogether(t *testing.T) {
 }
 
 func TestADrainingQueueCountsFutureStepsAndRefusesNewOnes(t *testing.T) {
-	for want, schedule := range map[QueueLeft]*storagev1.Schedule{{Waiting: 1}: {DelayMs: 1000}, {Recurring: 1}: everyMinute()} {
+	for want, schedule := range map[query.QueueLeft]*storagev1.Schedule{{Waiting: 1}: {DelayMs: 1000}, {Recurring: 1}: everyMinute()} {
 		r := startBilling(t, func(c *storagev1.CreateJob) { c.Schedule = schedule })
 		r.must(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "mail", Version: 1, Draining: true}})
-		var got QueueLeft
-		if query.CountLeft(r.s, map[string]*QueueLeft{"mail": &got}, func(int) bool { return false }); got != want {
+		var got query.QueueLeft
+		if query.CountLeft(r.s, map[string]*query.QueueLeft{"mail": &got}, func(int) bool { return false }); got != want {
 			t.Errorf("the queue has %+v left, want %+v", got, want)
 		}
 		moveTo := func(queue string) *storagev1.Command {
@@ -332,7 +334,7 @@ func TestADebounceThatSupersedesRetriesCancelsARunningWorkflow(t *testing.T) {
 		})
 		step := r.expectLeases("index")[0]
 		r.report(step, "failed", 1000)
-		runIDs = append(runIDs, RunID(step))
+		runIDs = append(runIDs, query.RunID(step))
 	}
 	r.expectState(runIDs[0], "cancelled")
 	r.expectState(runIDs[1], "running")

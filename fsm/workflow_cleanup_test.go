@@ -6,7 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	"github.com/carillon-scheduler/carillon/internal/api/jobheader"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -30,13 +32,13 @@ func (r orderingShard) leaseWork() (run string, work *storagev1.Execution) {
 	r.t.Helper()
 	r.succeedWith(r.expectLeases("lock")[0], "7")
 	work = r.expectLeases("work")[0]
-	return RunID(work), work
+	return query.RunID(work), work
 }
 
 // obeyStop checks that a heartbeat asks the worker to stop, and ends the lease.
 func (r orderingShard) obeyStop(e *storagev1.Execution) {
 	r.t.Helper()
-	if r.beatWithLogs(e, nil); !r.expectState(ExecutionID(e), "leased").CancelRequested {
+	if r.beatWithLogs(e, nil); !r.expectState(keys.ExecutionID(e), "leased").CancelRequested {
 		r.t.Fatal("the worker was not asked to stop")
 	}
 	r.report(e, "failed", 0)
@@ -82,8 +84,8 @@ func TestARunThatTimesOutCleansUpAndResumesWithANewLimit(t *testing.T) {
 	r.succeedWith(work, "")
 	r.runInOrder("report", "unlock 7")
 	r.expectEnd(run, "succeeded", "")
-	everywhere(without(KindTimer, timerOf(TimerLeaseEnd)))(r.s)
-	r.expectRows(KindTimer, 0)
+	everywhere(without(keys.KindTimer, timerOf(keys.TimerLeaseEnd)))(r.s)
+	r.expectRows(keys.KindTimer, 0)
 }
 
 func (r orderingShard) setRunTimeout(ms int64) {
@@ -125,7 +127,7 @@ func TestCleanupReadsALateResultAndIsRepeatedAlthoughNothingFailed(t *testing.T)
 	r.fireAfter(runTimeoutMS, 0)
 	r.succeedWith(lock, "7")
 	r.runInOrder("unlock 7")
-	r.resumeKeeping(RunID(lock), "lock")
+	r.resumeKeeping(query.RunID(lock), "lock")
 	r.runInOrder("work", "report", "unlock 7")
 }
 
@@ -198,7 +200,7 @@ func TestCleanupFollowsEveryKindOfCancellationAndOutlastsItsRepetition(t *testin
 			c.cancel(r, run)
 			r.beatWithLogs(unlock, nil)
 			r.succeedWith(unlock, "")
-			r.expectState(ExecutionID(unlock), "succeeded")
+			r.expectState(keys.ExecutionID(unlock), "succeeded")
 			r.expectState(run, "cancelled")
 		})
 	}
@@ -213,7 +215,7 @@ func TestACancelledRunReportsHowItsCleanupEnded(t *testing.T) {
 		"failure": {func(r orderingShard, _ string) { r.report(r.expectLeases("unlock 7")[0], "final", 0) }, "cleanup step unlock failed"},
 		"skipped": {func(r orderingShard, run string) {
 			unlock := r.expectLeases("unlock 7")[0]
-			_, key, _ := Find(r.s, run)
+			_, key, _ := query.Find(r.s, run)
 			r.must(&storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: run, Hint: key, SkipCleanup: true}})
 			r.obeyStop(unlock)
 		}, unfinished},
@@ -249,7 +251,7 @@ func TestDeletingAJobEndsTheCleanupOfARunThatWasAlreadyCancelled(t *testing.T) {
 	run, _ := r.leaseWork()
 	r.cancelByID(run)
 	r.deleteByID("billing")
-	if ReadRun(r.s, r.expectState(run, "running")).CleaningUp {
+	if query.ReadRun(r.s, r.expectState(run, "running")).CleaningUp {
 		t.Error("the run still reports a cleanup")
 	}
 }
@@ -274,7 +276,7 @@ func TestAStepGetsTheErrorOfItsFirstFailedAncestorOnOneLine(t *testing.T) {
 	_, work := r.leaseWork()
 	r.expectHeader(work, jobheader.FailedStep, "")
 	r.must(reportCommand(&storagev1.Completion{
-		ExecutionId: ExecutionID(work), Fencing: work.Fencing, Outcome: storagev1.Outcome_OUTCOME_FAILED_FINAL, Error: "a\x00b\r\n" + strings.Repeat("é", 300),
+		ExecutionId: keys.ExecutionID(work), Fencing: work.Fencing, Outcome: storagev1.Outcome_OUTCOME_FAILED_FINAL, Error: "a\x00b\r\n" + strings.Repeat("é", 300),
 	}))
 	r.report(r.expectLeases("report")[0], "final", 0)
 	unlock := r.expectLeases("unlock 7")[0]

@@ -3,6 +3,8 @@ package fsm
 import (
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -11,7 +13,7 @@ func TestAClaimThatPrecedesTheTimerOfAStartDeadlineExpiresTheRun(t *testing.T) {
 	r.fireAfter(0, 0)
 	r.now += 1000
 	claim := &storagev1.Claim{ClaimId: "c", Worker: "w"}
-	ScanReady(r.s, nil, nil, func(ref ReadyRef) bool {
+	query.ScanReady(r.s, nil, nil, func(ref result.ReadyRef) bool {
 		claim.Picks = append(claim.Picks, ref.Key)
 		return true
 	})

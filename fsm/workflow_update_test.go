@@ -3,6 +3,8 @@ package fsm
 import (
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -22,10 +24,10 @@ func TestATaskThatDeletesARunningWorkflowStopsItsWorkers(t *testing.T) {
 	r.createJob("job", &storagev1.Schedule{}, withFanOut)
 	step := r.expectLeases("list")[0]
 	r.runTask(storagev1.TaskKind_TASK_KIND_DELETE_JOBS, &storagev1.Filter{Tenant: "t"})
-	if !r.expectState(ExecutionID(step), "leased").CancelRequested {
+	if !r.expectState(keys.ExecutionID(step), "leased").CancelRequested {
 		t.Error("the task has finished, but the worker was not asked to stop")
 	}
 	r.createJob("job", &storagev1.Schedule{}, func(c *storagev1.CreateJob) { c.Hash = []byte("another") })
 	r.report(step, "failed", 0)
-	r.expectState(RunID(step), "cancelled")
+	r.expectState(query.RunID(step), "cancelled")
 }

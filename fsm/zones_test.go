@@ -3,7 +3,8 @@ package fsm
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -38,7 +39,7 @@ func TestFirstDifference(t *testing.T) {
 // The promise of a shard about its zone data holds whatever comes in while the leader makes it true.
 func TestZonePromise(t *testing.T) {
 	r := recordLog(5, 30)
-	set := func(version string, done bool) *Refusal {
+	set := func(version string, done bool) *result.Refusal {
 		results, _ := r.m.Apply(r.s, 10_000, &storagev1.Entry{Term: r.term, StampMs: r.now, Commands: []*storagev1.Command{
 			{SetZoneVersion: &storagev1.SetZoneVersion{Version: version, Done: done}},
 		}})
@@ -52,7 +53,7 @@ func TestZonePromise(t *testing.T) {
 		}
 	}
 	r.m.Meta().ZoneVersion, r.m.Meta().ZoneTarget = "", ""
-	if set("", false).Code != InvalidArgument || set("a\x00", false).Code != InvalidArgument || set("2026b", true).Code != Aborted {
+	if set("", false).Code != result.InvalidArgument || set("a\x00", false).Code != result.InvalidArgument || set("2026b", true).Code != result.Aborted {
 		t.Fatal("accepted what cannot be")
 	}
 	if set("2026b", false) != nil {
@@ -71,7 +72,7 @@ func TestZonePromise(t *testing.T) {
 	}
 	comesIn(&storagev1.Horizon{NextMs: []int64{7}, ToMs: 7, ZoneVersion: "2026a"})
 	is("2026a", "")
-	if refusal := set("2026c", true); refusal == nil || refusal.Code != Aborted {
+	if refusal := set("2026c", true); refusal == nil || refusal.Code != result.Aborted {
 		t.Fatalf("an end that does not hold: %v", refusal)
 	}
 }

@@ -22,7 +22,7 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/carillon-scheduler/carillon/internal/backup/objstore"
+	"github.com/carillon-scheduler/carillon/backup/objstore"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/backup/archive"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/backup/archive"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -193,7 +193,7 @@ func TestArchiveReplaysALevelChangeASplitAndAnEventTrim(t *testing.T) {
 	c.binary, c.args = previousBinary(t), append(virtualMorning(), "--shards", "1", "--raise-level-after", "1s", "--event-retention", "1h")
 	site.attach(c.server)
 	c.start()
-	c.awaitSamples(fmt.Sprint("carillon_level ", fsm.MaxLevel-1))
+	c.awaitSamples(fmt.Sprint("carillon_level ", bound.MaxLevel-1))
 	c.awaitRecoveryPoint(time.Time{})
 	c.createForNextYear("old-", 20)
 	c.create(&carillonv1.JobSpec{Id: "hourly", Queue: "tick", Schedule: every(time.Hour, c.now().Add(time.Hour))})
@@ -202,7 +202,7 @@ func TestArchiveReplaysALevelChangeASplitAndAnEventTrim(t *testing.T) {
 
 	c.binary = ""
 	c.startAt(beforeAll.Add(time.Minute))
-	c.awaitSamples(fmt.Sprint("carillon_level ", fsm.MaxLevel))
+	c.awaitSamples(fmt.Sprint("carillon_level ", bound.MaxLevel))
 	c.advanceBy(90 * time.Minute)
 	c.createForNextYear("raised-", 20)
 	await(t, "the old events are trimmed", func() bool {
@@ -219,7 +219,7 @@ func TestArchiveReplaysALevelChangeASplitAndAnEventTrim(t *testing.T) {
 
 	site.requireUnbroken(beforeAll, end)
 	for _, base := range site.bases() {
-		if base.Shard == 1 && base.Level == fsm.MaxLevel {
+		if base.Shard == 1 && base.Level == bound.MaxLevel {
 			t.Fatalf("base %s spares the replay the level change", base.Name)
 		}
 	}

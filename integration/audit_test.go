@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -13,13 +13,13 @@ func TestTheAuditLogSurvivesTheLossOfANode(t *testing.T) {
 	parallel(t)
 	f := startFleet(t, 3, "--shards", "4")
 	createQueue := func(s *server, name string) error {
-		queues := carillonv1connect.NewQueueServiceClient(testrpc.Client(s.http, s.url("")))
+		queues := carillonv1connect.NewQueueServiceClient(testnet.RPCClient(s.http, s.url("")))
 		_, err := try(queues.CreateQueue, &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: name}})
 		return err
 	}
 	// recorded reports whether s lists the successful creation of a queue through the given node.
 	recorded := func(s *server, queue string, through *server) bool {
-		audit := carillonv1connect.NewAuditServiceClient(testrpc.Client(s.http, s.url("")))
+		audit := carillonv1connect.NewAuditServiceClient(testnet.RPCClient(s.http, s.url("")))
 		res, err := try(audit.ListAuditRecords, &carillonv1.ListAuditRecordsRequest{Target: "queue/" + queue})
 		records := res.GetRecords()
 		return err == nil && len(records) == 1 && records[0].GetOutcome() == "ok" && records[0].GetNode() == f.name(through)

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -356,7 +356,7 @@ func TestEventsHoldNoProtectedField(t *testing.T) {
 	err := store.Inspect(filepath.Join(s.dir, "pebble"), store.Options{}, func(engine store.Source) error {
 		reader := store.NewReader(engine, 1)
 		reader.Scan([]byte{'a'}, []byte{'z'}, func(key, value []byte) bool {
-			rows[key[0] == fsm.KindEvent] += string(value)
+			rows[key[0] == keys.KindEvent] += string(value)
 			return true
 		})
 		return reader.Err()

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -13,8 +13,8 @@ func TestASplitWaitsForABackupWhichThenRestores(t *testing.T) {
 	parallel(t)
 	c := recoveryCLI{server: startServer(t, "", "--shards", "1")}
 	c.createLater("job-", 20)
-	backups := carillonv1connect.NewBackupServiceClient(testrpc.Client(c.http, c.url("")))
-	splits := carillonv1connect.NewSplitServiceClient(testrpc.Client(c.http, c.url("")))
+	backups := carillonv1connect.NewBackupServiceClient(testnet.RPCClient(c.http, c.url("")))
+	splits := carillonv1connect.NewSplitServiceClient(testnet.RPCClient(c.http, c.url("")))
 	export := func() { call(t, backups.ExportShard, &carillonv1.ExportShardRequest{Shard: 1}) }
 	export()
 	call(t, splits.SplitShard, &carillonv1.SplitShardRequest{Shard: 1})

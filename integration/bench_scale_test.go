@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/bench"
+	"github.com/carillon-scheduler/carillon/cli/bench"
 	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 

@@ -5,7 +5,7 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/bench"
+	"github.com/carillon-scheduler/carillon/cli/bench"
 	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 

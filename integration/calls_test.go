@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -120,15 +120,15 @@ var await, poll, freeAddr = testwait.Until, testwait.Poll, testserver.Addr
 func sleepUntil(at time.Time) { time.Sleep(time.Until(at)) }
 
 func (s *server) queues() carillonv1connect.QueueServiceClient {
-	return carillonv1connect.NewQueueServiceClient(testrpc.Client(s.http, s.url("")))
+	return carillonv1connect.NewQueueServiceClient(testnet.RPCClient(s.http, s.url("")))
 }
 
 func (s *server) tenants() carillonv1connect.TenantServiceClient {
-	return carillonv1connect.NewTenantServiceClient(testrpc.Client(s.http, s.url("")))
+	return carillonv1connect.NewTenantServiceClient(testnet.RPCClient(s.http, s.url("")))
 }
 
 func (s *server) cluster() carillonv1connect.ClusterServiceClient {
-	return carillonv1connect.NewClusterServiceClient(testrpc.Client(s.http, s.url("")))
+	return carillonv1connect.NewClusterServiceClient(testnet.RPCClient(s.http, s.url("")))
 }
 
 func at(when time.Time) *carillonv1.Schedule {

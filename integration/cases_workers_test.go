@@ -18,7 +18,7 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/internal/api/leaderhint"
+	"github.com/carillon-scheduler/carillon/internal/api/routing"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -219,7 +219,7 @@ func (c *crew) losing(lose func(path string) bool) string {
 		Transport: c.http.Transport,
 		Rewrite:   func(r *httputil.ProxyRequest) { r.SetURL(server) },
 		ModifyResponse: func(res *http.Response) error {
-			res.Header.Del(leaderhint.Header) // or the caller would leave this proxy for the leader
+			res.Header.Del(routing.LeaderHeader) // or the caller would leave this proxy for the leader
 			if lose(res.Request.URL.Path) {
 				panic(http.ErrAbortHandler) // breaks the stream to the caller
 			}

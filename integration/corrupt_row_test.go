@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -18,7 +18,7 @@ func TestEveryNodeSurvivesReadingAnUndecodableRow(t *testing.T) {
 	f.awaitVerifiable()
 	f.nodes[0].create(&carillonv1.JobSpec{Id: "damaged", Schedule: every(time.Hour, soon(time.Hour))})
 	f.restartDamaged(f.nodes, func(_ int, s storedShard) {
-		key := fsm.JobKey("default", "damaged")
+		key := keys.Job("default", "damaged")
 		if _, ok := s.rows.Get(key); ok {
 			s.set(key, []byte{0xff})
 		}

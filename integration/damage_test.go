@@ -7,7 +7,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -15,7 +16,7 @@ import (
 // storedShard is a shard's rows in the data directory of a stopped node. Changes take effect together, in damageShard.
 type storedShard struct {
 	t     *testing.T
-	rows  fsm.Reader
+	rows  rows.Reader
 	set   func(key, value []byte)
 	erase func(key []byte)
 }
@@ -56,20 +57,20 @@ func (s storedShard) miscountJobs(by uint64) {
 }
 
 func (s storedShard) editMeta(edit func(*storagev1.Meta)) {
-	meta := fsm.ReadMeta(s.rows)
+	meta := rows.ReadMeta(s.rows)
 	edit(meta)
 	value, err := meta.MarshalVT()
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.set(fsm.MetaKey(), value)
+	s.set(keys.Meta(), value)
 }
 
 // loseTimer removes the timer of a job. That of a one-shot job holds its execution.
 func (s storedShard) loseTimer(jobID string) {
 	s.t.Helper()
 	var found []byte
-	s.rows.Scan([]byte{fsm.KindTimer}, []byte{fsm.KindTimer + 1}, func(key, _ []byte) bool {
+	s.rows.Scan([]byte{keys.KindTimer}, []byte{keys.KindTimer + 1}, func(key, _ []byte) bool {
 		if bytes.HasSuffix(key, []byte("\x00"+jobID+"\x00")) {
 			found = bytes.Clone(key)
 		}

@@ -12,8 +12,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/backup/archive"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/backup/archive"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

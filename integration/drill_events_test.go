@@ -23,7 +23,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -88,7 +88,7 @@ func TestDrillAConsumerRebuildsStatesFromEventsAlone(t *testing.T) {
 }
 
 func (s *server) events() carillonv1connect.EventServiceClient {
-	return carillonv1connect.NewEventServiceClient(testrpc.Client(s.http, s.url("")))
+	return carillonv1connect.NewEventServiceClient(testnet.RPCClient(s.http, s.url("")))
 }
 
 // allEvents returns the events that match a filter, from the oldest on.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // Six nodes with a slow link between their regions switch over and back under load, and lose nothing. Then the home is destroyed. The

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	"github.com/carillon-scheduler/carillon/node"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -242,7 +242,7 @@ func TestReceivedSnapshotsAreEncryptedAndTheirRescueIsAudited(t *testing.T) {
 	s.start()
 	s.wantMarkersServed()
 	s.wantMarkersOnDisk("")
-	auditLog := carillonv1connect.NewAuditServiceClient(testrpc.Client(s.http, s.url("")))
+	auditLog := carillonv1connect.NewAuditServiceClient(testnet.RPCClient(s.http, s.url("")))
 	await(t, "the rescue is in the audit log", func() bool {
 		page, err := try(auditLog.ListAuditRecords, &carillonv1.ListAuditRecordsRequest{})
 		return err == nil && slices.ContainsFunc(page.GetRecords(), func(r *carillonv1.AuditRecord) bool {

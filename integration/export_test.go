@@ -9,7 +9,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -23,7 +23,7 @@ func TestAnyNodeServesAnyPageOfAnExport(t *testing.T) {
 		return &carillonv1.JobSpec{Id: fmt.Sprint("j", i), Schedule: in(time.Hour), Payload: []byte(strings.Repeat("x", 128<<10))}
 	})
 	export := func(s *server) method[carillonv1.ExportShardRequest, carillonv1.ExportShardResponse] {
-		return carillonv1connect.NewBackupServiceClient(testrpc.Client(s.http, s.url(""))).ExportShard
+		return carillonv1connect.NewBackupServiceClient(testnet.RPCClient(s.http, s.url(""))).ExportShard
 	}
 	for first := range f.nodes {
 		size, pages := 0, 0

@@ -47,8 +47,8 @@ var (
 	strictFloor  = rivals{name: "floor", spread: party{priority: 9}, tagged: party{priority: 0}, flags: "--strict --floor 10", share: 0.1}
 )
 
-// bound is a limit that is what is scarce, for executions that take about so long.
-type bound struct {
+// shareBound is a limit that is what is scarce, for executions that take about so long.
+type shareBound struct {
 	name string
 	// concurrency and rate, a second, are the queue's; tenantRate is the default tenant's.
 	concurrency, rate, tenantRate int
@@ -56,22 +56,22 @@ type bound struct {
 }
 
 var (
-	slowSlots   = bound{name: "20 of 1 s", concurrency: 20, each: time.Second}
-	quickSlots  = bound{name: "20 of 0.2 s", concurrency: 20, each: 200 * time.Millisecond}
-	queueRate   = bound{name: "100 a second", rate: 100, each: 20 * time.Millisecond}
-	tenantsRate = bound{name: "50 a second of the tenant", tenantRate: 50, each: 20 * time.Millisecond}
+	slowSlots   = shareBound{name: "20 of 1 s", concurrency: 20, each: time.Second}
+	quickSlots  = shareBound{name: "20 of 0.2 s", concurrency: 20, each: 200 * time.Millisecond}
+	queueRate   = shareBound{name: "100 a second", rate: 100, each: 20 * time.Millisecond}
+	tenantsRate = shareBound{name: "50 a second of the tenant", tenantRate: 50, each: 20 * time.Millisecond}
 	// Of fewer parts a leader of three may have none within a contest: they go round the shards.
-	fourParts = bound{name: "160 a second of the tenant", tenantRate: 160, each: 20 * time.Millisecond}
+	fourParts = shareBound{name: "160 a second of the tenant", tenantRate: 160, each: 20 * time.Millisecond}
 )
 
 // perSecond is how many start at most.
-func (b bound) perSecond() float64 {
+func (b shareBound) perSecond() float64 {
 	return cmp.Or(float64(b.rate), float64(b.tenantRate), float64(b.concurrency)/b.each.Seconds())
 }
 
 type contest struct {
 	nodes int
-	bound
+	shareBound
 	rivals
 }
 
@@ -81,7 +81,7 @@ func TestSharesUnderLimits(t *testing.T) {
 	aloneAtFullSize(t)
 	var all []contest
 	for _, r := range []rivals{equalTenants, equalKeys, urgentRival, strictFloor} {
-		for _, b := range []bound{slowSlots, quickSlots, queueRate} {
+		for _, b := range []shareBound{slowSlots, quickSlots, queueRate} {
 			all = append(all, contest{1, b, r}, contest{3, b, r})
 		}
 		if r != equalTenants {
@@ -89,7 +89,7 @@ func TestSharesUnderLimits(t *testing.T) {
 		}
 	}
 	for _, c := range testtier.Size([]contest{{1, tenantsRate, urgentRival}, {3, slowSlots, urgentRival}}, all) {
-		t.Run(fmt.Sprintf("%d/%s/%s", c.nodes, c.bound.name, c.rivals.name), c.play)
+		t.Run(fmt.Sprintf("%d/%s/%s", c.nodes, c.shareBound.name, c.rivals.name), c.play)
 	}
 }
 

@@ -7,9 +7,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testminio"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
@@ -28,7 +27,7 @@ func TestMain(m *testing.M) {
 }
 
 func run(m *testing.M) error {
-	defer testbinary.Remove()
+	defer testserver.RemoveBinaries()
 	defer testdb.Stop()
 	testtier.Parallelism(maxParallel)
 	dir, err := os.MkdirTemp("", "carillon-integration-")
@@ -41,7 +40,7 @@ func run(m *testing.M) error {
 		return err
 	}
 	if isArchiveOnS3 {
-		minio, err := testminio.Start(dir)
+		minio, err := testserver.StartMinIO(dir)
 		if err != nil {
 			return err
 		}
@@ -60,7 +59,7 @@ func run(m *testing.M) error {
 func binary(t *testing.T) string {
 	t.Helper()
 	testtier.Slow(t)
-	return testbinary.Path(t)
+	return testserver.Binary(t)
 }
 
 // requireProgram fails the test unless a program is installed.

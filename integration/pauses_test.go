@@ -12,13 +12,13 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 func (s *server) pauses() carillonv1connect.PauseServiceClient {
-	return carillonv1connect.NewPauseServiceClient(testrpc.Client(s.http, s.url("")))
+	return carillonv1connect.NewPauseServiceClient(testnet.RPCClient(s.http, s.url("")))
 }
 
 // pauseKind is a way to pause jobs: those made by spec.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -151,7 +151,7 @@ func TestARestoredClusterAsksForItsArchiveUntilToldToStop(t *testing.T) {
 	site := newArchiveSite(t)
 	old := site.startNode("--shards", "1", "--encryption-key-file", writeKeyFile(t, 1))
 	remembers := func(c recoveryCLI) bool {
-		backups := carillonv1connect.NewBackupServiceClient(testrpc.Client(c.http, c.url("")))
+		backups := carillonv1connect.NewBackupServiceClient(testnet.RPCClient(c.http, c.url("")))
 		records := call(t, backups.ExportControlRecords, &carillonv1.ExportControlRecordsRequest{}).Records
 		return slices.ContainsFunc(records, func(r *carillonv1.ControlRecord) bool { return strings.Contains(string(r.Value), site.location) })
 	}

@@ -14,10 +14,10 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/carillon-scheduler/carillon/internal/api/failoverepoch"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/internal/api/routing"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // failoverSteps are the steps after which a node can be made to stand still, in order.
@@ -125,8 +125,8 @@ func TestAFailoverOutlivesCrashesAndShutsOutTheOldHome(t *testing.T) {
 	}
 	operator.hasJobs("later-", 30)
 	r.awaitHome("us", r.us[0])
-	if _, _, header := r.us[0].sendAs(adminToken, "GET /v1/cluster/regions", ""); failoverepoch.Read(header).Number != outcome.Epoch {
-		t.Errorf("responses carry the failover %q", header.Get(failoverepoch.Header))
+	if _, _, header := r.us[0].sendAs(adminToken, "GET /v1/cluster/regions", ""); routing.ReadFailover(header).Number != outcome.Epoch {
+		t.Errorf("responses carry the failover %q", header.Get(routing.FailoverHeader))
 	}
 
 	killAll(r.us) // their --join names only dead nodes

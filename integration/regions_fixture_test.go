@@ -8,7 +8,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -148,7 +148,7 @@ func isAtHome(c *carillonv1.GetClusterResponse, region string) bool {
 }
 
 func (s *server) regionService() carillonv1connect.RegionServiceClient {
-	return carillonv1connect.NewRegionServiceClient(testrpc.Client(s.http, s.url("")))
+	return carillonv1connect.NewRegionServiceClient(testnet.RPCClient(s.http, s.url("")))
 }
 
 // regions returns the regions as a node sees them, or nil if it does not respond.

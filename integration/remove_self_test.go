@@ -3,7 +3,7 @@ package integration
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -16,7 +16,7 @@ func TestANodeIsDrainedAndRemovedThroughItself(t *testing.T) {
 	witness.awaitStatus("three voters everywhere", whole)
 	f.join(witness)
 	f.join(witness)
-	audit := carillonv1connect.NewAuditServiceClient(testrpc.Client(witness.http, witness.url("")))
+	audit := carillonv1connect.NewAuditServiceClient(testnet.RPCClient(witness.http, witness.url("")))
 	for _, leaving := range []*server{f.nodes[4], f.nodes[0]} {
 		name := f.name(leaving)
 		leaving.mustOperate("it may be removed", "drain", name)

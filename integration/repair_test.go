@@ -11,8 +11,9 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -35,7 +36,7 @@ func (s *server) repair(args string, code int, phrases ...string) string {
 // auditedRepairs counts the audit records of repairs whose detail contains text.
 func (s *server) auditedRepairs(text string) (n int) {
 	s.t.Helper()
-	audit := carillonv1connect.NewAuditServiceClient(testrpc.Client(s.http, s.url("")))
+	audit := carillonv1connect.NewAuditServiceClient(testnet.RPCClient(s.http, s.url("")))
 	for _, r := range call(s.t, audit.ListAuditRecords, &carillonv1.ListAuditRecordsRequest{Target: "shard/1"}).GetRecords() {
 		if r.GetCategory() == carillonv1.AuditCategory_AUDIT_CATEGORY_RECOVERY && strings.Contains(r.GetDetail(), text) {
 			n++
@@ -171,7 +172,7 @@ func TestRepairListsLostDataByJobAndLeavesItToAPerson(t *testing.T) {
 		s.create(&carillonv1.JobSpec{Id: id, Schedule: at(soon(time.Hour))})
 	}
 	s.stopCleanly()
-	unreadable := fsm.JobKey("default", "garbled")
+	unreadable := keys.Job("default", "garbled")
 	damageShard(t, s.dir, 1, func(s storedShard) {
 		s.loseTimer("invoice-1")
 		s.loseTimer("invoice-3")
@@ -191,11 +192,11 @@ func TestRepairListsLostDataByJobAndLeavesItToAPerson(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 
-	healthy := hex.EncodeToString(fsm.JobKey("default", "invoice-2"))
+	healthy := hex.EncodeToString(keys.Job("default", "invoice-2"))
 	s.repair("--shard 1 --apply --discard "+healthy, exitNeedsDecision, "was not discarded")
 	s.repair("--shard 1 --apply --discard xyz", 2, "is not the hexadecimal row of a loss")
 	s.repair("--discard "+healthy, 2, "--discard needs --apply and exactly one --shard")
-	for rows, want := range map[string]string{`"xyz"`: "not the hexadecimal row", strings.Repeat(`"6a",`, fsm.MaxRepairRows) + `"6a"`: "at most 100"} {
+	for rows, want := range map[string]string{`"xyz"`: "not the hexadecimal row", strings.Repeat(`"6a",`, bound.MaxRepairRows) + `"6a"`: "at most 100"} {
 		status, body := s.send(http.MethodPost, "/v1/cluster/repair/apply", "application/json", []byte(`{"shard": 1, "discard_rows": [`+rows+`]}`))
 		if status != http.StatusBadRequest || !strings.Contains(body, want) {
 			t.Errorf("%d %s, want %q", status, body, want)

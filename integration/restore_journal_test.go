@@ -6,13 +6,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 func (s *server) journals() carillonv1connect.JournalServiceClient {
-	return carillonv1connect.NewJournalServiceClient(testrpc.Client(s.http, s.url("")))
+	return carillonv1connect.NewJournalServiceClient(testnet.RPCClient(s.http, s.url("")))
 }
 
 // chargeAndWait records the durable step "charge" with a result, and a wait for the signal "approved".

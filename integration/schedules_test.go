@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -17,7 +17,7 @@ import (
 const newYork, santiago = "America/New_York", "America/Santiago"
 
 func (s *server) schedules() carillonv1connect.ScheduleServiceClient {
-	return carillonv1connect.NewScheduleServiceClient(testrpc.Client(s.http, s.url("")))
+	return carillonv1connect.NewScheduleServiceClient(testnet.RPCClient(s.http, s.url("")))
 }
 
 // timeCase is a cron job and the instants at which it fires, all of them from one instant to another.

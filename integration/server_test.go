@@ -15,13 +15,13 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/launch"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 // steppedBinary is a build whose wall clock is offset by the milliseconds in the file stepFile of its working directory.
-var steppedBinary = testbinary.Variant("-X " + module + "/node/clock.stepFile=" + stepFile)
+var steppedBinary = testserver.BinaryVariant("-X " + module + "/node/clock.stepFile=" + stepFile)
 
 const stepFile = "clock-step"
 
@@ -177,13 +177,13 @@ func (s *server) get(path string) (int, string) {
 }
 
 func (s *server) jobs() carillonv1connect.JobServiceClient {
-	return carillonv1connect.NewJobServiceClient(testrpc.Client(s.http, s.url("")))
+	return carillonv1connect.NewJobServiceClient(testnet.RPCClient(s.http, s.url("")))
 }
 
 func (s *server) workers() carillonv1connect.WorkerServiceClient {
-	return carillonv1connect.NewWorkerServiceClient(testrpc.Client(s.http, s.url("")))
+	return carillonv1connect.NewWorkerServiceClient(testnet.RPCClient(s.http, s.url("")))
 }
 
 func (s *server) executions() carillonv1connect.ExecutionServiceClient {
-	return carillonv1connect.NewExecutionServiceClient(testrpc.Client(s.http, s.url("")))
+	return carillonv1connect.NewExecutionServiceClient(testnet.RPCClient(s.http, s.url("")))
 }

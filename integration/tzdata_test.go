@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cron"
-	"github.com/carillon-scheduler/carillon/internal/base/tzdata"
+	"github.com/carillon-scheduler/carillon/cron/tzdata"
 )
 
 // patchedVersion sorts after the built-in version, whichever that is.

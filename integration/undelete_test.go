@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/internal/backup/undo"
+	"github.com/carillon-scheduler/carillon/backup/undo"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -43,11 +43,11 @@ func TestAnOldReleaseThatWasKilledUnderLoadOpensWhole(t *testing.T) {
 	f.nodes[1].launch()
 	majority.awaitReady()
 	load.awaitMore()
-	if level := majority.levels(); level != fmt.Sprint(fsm.BaseLevel) {
-		t.Errorf("two nodes serve at level %s, want %d", level, fsm.BaseLevel)
+	if level := majority.levels(); level != fmt.Sprint(bound.BaseLevel) {
+		t.Errorf("two nodes serve at level %s, want %d", level, bound.BaseLevel)
 	}
 	f.nodes[2].start()
-	await(t, "every shard is at the newest level", func() bool { return f.levels() == fmt.Sprint(fsm.MaxLevel) })
+	await(t, "every shard is at the newest level", func() bool { return f.levels() == fmt.Sprint(bound.MaxLevel) })
 	load.awaitMore()
 	load.finish()
 }

@@ -15,8 +15,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -35,7 +35,7 @@ func TestRollingUpgradeFromTheReleaseDuringADeferralMissesNothing(t *testing.T) 
 		f.verify()
 		f.upgradeNode(s, func() {})
 	}
-	await(t, "the shard is at the newest level", func() bool { return f.levels() == fmt.Sprint(fsm.MaxLevel) })
+	await(t, "the shard is at the newest level", func() bool { return f.levels() == fmt.Sprint(bound.MaxLevel) })
 
 	b.goal.Store(int64(b.created))
 	first.awaitStatus("the backlog has drained", func(c *carillonv1.GetClusterResponse) bool {
@@ -108,7 +108,7 @@ func (b *deferredBacklog) handOverDeferral(upgraded *server) {
 			}
 			b.t.Logf("%s is deferring, after %d jobs", b.name(leader), b.created)
 		default:
-			return age > fsm.MissedAfterMS*time.Millisecond
+			return age > bound.MissedAfterMS*time.Millisecond
 		}
 		return false
 	})
@@ -124,7 +124,7 @@ func (b *deferredBacklog) defersLastJob(leader *server) bool {
 	if b.created == 0 {
 		return false
 	}
-	explain := carillonv1connect.NewActivityServiceClient(testrpc.Client(leader.http, leader.url(""))).ExplainJob
+	explain := carillonv1connect.NewActivityServiceClient(testnet.RPCClient(leader.http, leader.url(""))).ExplainJob
 	explanation := call(b.t, explain, &carillonv1.ExplainJobRequest{Id: fmt.Sprint(b.created - 1)})
 	return strings.Contains(explanation.String(), "in the backlog of a busy server")
 }

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -34,7 +34,7 @@ func TestRollingUpgradeFromTheReleaseMixesBothSDKs(t *testing.T) {
 	for _, s := range f.nodes {
 		f.upgradeNode(s, func() {})
 	}
-	await(t, "every shard is at the newest level", func() bool { return f.levels() == fmt.Sprint(fsm.MaxLevel) })
+	await(t, "every shard is at the newest level", func() bool { return f.levels() == fmt.Sprint(bound.MaxLevel) })
 	o.with(func() {
 		o.approve("a", "d")
 		o.deliver("d")

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/internal/launch"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -32,7 +32,7 @@ func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
 	site.attach(f.nodes...)
 	released := f.startRelease()
 	d := f.drill(8)
-	releasedLevel := fmt.Sprint(fsm.MaxLevel - 1)
+	releasedLevel := fmt.Sprint(bound.MaxLevel - 1)
 	features := f.useJobFeatures()
 	load := f.submit()
 	load.awaitMore()
@@ -59,7 +59,7 @@ func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
 		f.verify()
 		t.Logf("%s is upgraded; %d jobs acknowledged so far", f.name(s), load.acknowledged.Load())
 	}
-	await(t, "every shard is at the newest level", func() bool { return f.levels() == fmt.Sprint(fsm.MaxLevel) })
+	await(t, "every shard is at the newest level", func() bool { return f.levels() == fmt.Sprint(bound.MaxLevel) })
 	f.splitUnderReleasedClients(released)
 	suspended.resumeOrders()
 	suspended.finish()
@@ -77,7 +77,7 @@ func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
 	}
 	f.nodes[0].awaitRecoveryPoint(time.Now())
 	recoveryCLI{server: f.nodes[0]}.must(site.command("verify")...)
-	t.Logf("checked %d acknowledged jobs, from level %s to %d", acknowledged, releasedLevel, fsm.MaxLevel)
+	t.Logf("checked %d acknowledged jobs, from level %s to %d", acknowledged, releasedLevel, bound.MaxLevel)
 }
 
 // startRelease starts all nodes with the released binary, and returns its path. The fleet's Go clients then accept that release.

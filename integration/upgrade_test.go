@@ -8,13 +8,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // previousBinary is a build that reports one state machine level less than it supports. make upgrade-test uses the real release.
-var previousBinary = testbinary.Variant("-X " + module + "/node/internal/membership.playsPreviousRelease=true")
+var previousBinary = testserver.BinaryVariant("-X " + module + "/node/internal/membership.playsPreviousRelease=true")
 
 // levels are the lowest levels of the state machine on each node, as the metrics tell.
 func (f *fleet) levels() string {
@@ -44,7 +44,7 @@ func TestARollingUpgrade(t *testing.T) {
 		s.launch()
 	}
 	f.awaitReady()
-	current, higher := fmt.Sprint(fsm.MaxLevel-1), fmt.Sprint(fsm.MaxLevel)
+	current, higher := fmt.Sprint(bound.MaxLevel-1), fmt.Sprint(bound.MaxLevel)
 	await(t, "the new cluster is at level "+current, func() bool { return f.levels() == current })
 	d := f.drill(4)
 	upgrade := func(s *server, to string) {
@@ -78,9 +78,11 @@ func TestAShardAtAnUnknownLevelStopsTheStart(t *testing.T) {
 	parallel(t)
 	s := startServer(t, "", "--shards", "1")
 	s.stopCleanly()
-	damageShard(t, s.dir, 1, func(shard storedShard) { shard.editMeta(func(meta *storagev1.Meta) { meta.Level = fsm.MaxLevel + 1 }) })
+	damageShard(t, s.dir, 1, func(shard storedShard) {
+		shard.editMeta(func(meta *storagev1.Meta) { meta.Level = bound.MaxLevel + 1 })
+	})
 	s.launch()
-	if code, want := s.exitCode(), fmt.Sprint("needs level ", fsm.MaxLevel+1); code == 0 || !strings.Contains(s.log.String(), want) {
+	if code, want := s.exitCode(), fmt.Sprint("needs level ", bound.MaxLevel+1); code == 0 || !strings.Contains(s.log.String(), want) {
 		t.Errorf("exit code %d, want a failure with %q\n%s", code, want, s.log)
 	}
 }

@@ -13,7 +13,8 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/store"
@@ -137,13 +138,13 @@ func TestVerifyAcrossShards(t *testing.T) {
 	s.wantClean(2, 1)
 	s.stopCleanly()
 	editRows(t, filepath.Join(s.dir, "pebble"), func(engine store.Engine, batch store.Batch) {
-		era := fsm.ReadQueue(store.NewReader(engine, 1), "limited").GetLimits().GetEra()
+		era := settings.ReadQueue(store.NewReader(engine, 1), "limited").GetLimits().GetEra()
 		permits, err := (&storagev1.Permits{Era: era, Version: 1, Concurrency: 2}).MarshalVT()
 		if err != nil {
 			t.Fatal(err)
 		}
 		for shard := uint32(1); shard <= 2; shard++ {
-			batch.Set(store.AppendKey(nil, shard, fsm.PermitKey(storagev1.LimitOf_LIMIT_OF_QUEUE, "limited")), permits)
+			batch.Set(store.AppendKey(nil, shard, keys.Permits(storagev1.LimitOf_LIMIT_OF_QUEUE, "limited")), permits)
 		}
 	})
 	s.start()
@@ -161,7 +162,7 @@ func TestVerifyAcrossShards(t *testing.T) {
 
 	s.stopCleanly()
 	editRows(t, filepath.Join(s.dir, "pebble"), func(engine store.Engine, batch store.Batch) {
-		store.NewReader(engine, 1).Scan([]byte{fsm.KindJob}, []byte{fsm.KindJob + 1}, func(key, value []byte) bool {
+		store.NewReader(engine, 1).Scan([]byte{keys.KindJob}, []byte{keys.KindJob + 1}, func(key, value []byte) bool {
 			batch.Set(store.AppendKey(nil, 2, key), value)
 			return false
 		})
@@ -178,7 +179,7 @@ func loseJob(t *testing.T, dir string, shard uint32) {
 	t.Helper()
 	editRows(t, dir, func(engine store.Engine, batch store.Batch) {
 		var lost []byte
-		store.NewReader(engine, shard).Scan([]byte{fsm.KindJob}, []byte{fsm.KindJob + 1}, func(key, _ []byte) bool {
+		store.NewReader(engine, shard).Scan([]byte{keys.KindJob}, []byte{keys.KindJob + 1}, func(key, _ []byte) bool {
 			lost = key
 			return false
 		})

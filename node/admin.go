@@ -1,20 +1,20 @@
 package node
 
 import (
-	"github.com/carillon-scheduler/carillon/internal/server/roster"
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/connectors"
+	"github.com/carillon-scheduler/carillon/node/internal/failover"
 	"github.com/carillon-scheduler/carillon/node/internal/observe"
 	"github.com/carillon-scheduler/carillon/node/internal/splitter"
-	"github.com/carillon-scheduler/carillon/node/internal/standby"
 	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // adminParts serve operators.
 type adminParts struct {
 	readiness *observe.Readiness
-	regions   *standby.Reporter
+	regions   *failover.StandbyReporter
 	archive   archiveParts
 	// connectors is nil without Config.Connectors.
 	connectors *connectors.Supervisor
@@ -37,7 +37,7 @@ func (n *Node) newAdmin(c *core, r routingParts, m maintenanceParts, shards shar
 	status := &admin.Status{
 		ClusterID: n.dir.Ident().ClusterID, Self: n.describeSelf, Local: n.local, Peers: n.peers, Placement: r.placement,
 		Router: r.gateway.Router, Alarms: c.alarms, NotReady: readiness.Reasons, Role: n.member.Role, IsController: r.controller.Active,
-		ZoneDataStale: n.zones.IsStale, Clustered: n.cfg.clustered(), VirtualClock: n.cfg.virtual(), Workers: &roster.Table{},
+		ZoneDataStale: n.zones.IsStale, Clustered: n.cfg.clustered(), VirtualClock: n.cfg.virtual(), Workers: &backend.Roster{},
 		Locality: n.cfg.locality(), ControlMembers: n.member.LocalMembers, History: shards.activity, Archive: archive.status,
 		Due: &admin.DueJobs{Reporter: shards.dispatcher.Due(), Clock: n.local.Clock}, LastVerified: history.LastVerified,
 	}

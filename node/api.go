@@ -5,16 +5,15 @@ import (
 	"net/http"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
 	"github.com/carillon-scheduler/carillon/node/internal/audit"
 	"github.com/carillon-scheduler/carillon/node/internal/connectors"
 	"github.com/carillon-scheduler/carillon/node/internal/consumers"
-	"github.com/carillon-scheduler/carillon/node/internal/quarantine"
-	"github.com/carillon-scheduler/carillon/node/internal/region"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/repair"
 	"github.com/carillon-scheduler/carillon/node/internal/web"
 	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/shard/eventlog"
 )
 
 // apiParts are what the node's HTTP server serves.
@@ -53,13 +52,13 @@ func (n *Node) newAPI(c *core, r routingParts, m maintenanceParts, a adminParts)
 		Consumers: n.newConsumers(c, r), Backups: n.newBackupSource(c, r), Repairer: n.newRepairer(c, r, a.verifier), Splitter: a.splits,
 
 		Regions: a.regions, Failover: n.failover.operator, FailoverEpoch: func() uint64 { return failoverEpoch },
-		RegionOperator: &region.Operator{
+		RegionOperator: &admin.RegionOperator{
 			Plane: c.plane, Members: n.member.Members, Clustered: n.cfg.clustered(), Logger: n.logger,
 			Report: a.regions.Refresh,
 		},
 	}
 	if n.cfg.clustered() {
-		awaited := &quarantine.Awaited{Records: c.plane, Alarms: c.alarms}
+		awaited := &hosted.QuarantineAwaited{Records: c.plane, Alarms: c.alarms}
 		c.addLoop("awaited nodes", awaited.Run)
 		options.AwaitedNodes, options.Connected = awaited.Problem, r.isolation.Connected
 		options.Leader, options.LeadingStore = r.leaders.Hint, r.leaders.LeadingStore

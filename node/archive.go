@@ -5,14 +5,14 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/backup/archive"
-	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/node/internal/archiver"
-	"github.com/carillon-scheduler/carillon/node/internal/diskspace"
+	"github.com/carillon-scheduler/carillon/backup/archive"
+	"github.com/carillon-scheduler/carillon/control/etcdplane"
+	"github.com/carillon-scheduler/carillon/node/backup/archiver"
+	"github.com/carillon-scheduler/carillon/node/backup/restore"
+	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/failover"
 	"github.com/carillon-scheduler/carillon/node/internal/recovery"
-	"github.com/carillon-scheduler/carillon/node/internal/restore"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // These limit the rounds of archiving when a node stops: before it hands over its shards, which jobs wait for, and at the end.
@@ -34,7 +34,7 @@ func withoutArchiver(status func() *backend.ArchiveStatus) archiveParts {
 }
 
 // newArchive creates the archiver, if the node has an archive, and keeps the cluster aware of whether it should.
-func (n *Node) newArchive(c *core, r routingParts, disk func() diskspace.Status) (archiveParts, error) {
+func (n *Node) newArchive(c *core, r routingParts, disk func() datadir.SpaceStatus) (archiveParts, error) {
 	cfg := n.cfg.Archive.withDefaults()
 	remember := func(location string) {
 		c.writeOnce("record of the archive", func(ctx context.Context) error { return recovery.SetArchiving(ctx, c.plane, location) })

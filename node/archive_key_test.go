@@ -10,10 +10,10 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/carillon-scheduler/carillon/internal/backup/archive"
-	"github.com/carillon-scheduler/carillon/internal/backup/objstore"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/backup/archive"
+	"github.com/carillon-scheduler/carillon/backup/objstore"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 func newArchiveKey(t *testing.T) (recipients []string, keys archive.Keys) {

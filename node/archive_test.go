@@ -17,14 +17,14 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/backup/archive"
-	"github.com/carillon-scheduler/carillon/internal/backup/objstore"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/backup/archive"
+	"github.com/carillon-scheduler/carillon/backup/objstore"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // archiveDir is the location of a test's archive.
@@ -157,7 +157,7 @@ func (n *splitNode) awaitBehindAlarm(want bool) (message string) {
 // createLargeJobs writes more log than a shard keeps without a hold. It avoids JSON, which is slow under the race detector.
 func (n *splitNode) createLargeJobs(prefix string) {
 	n.t.Helper()
-	jobs := carillonv1connect.NewJobServiceClient(testrpc.Client(http.DefaultClient, "http://"+n.addr, connecthttp.WithCompressors()))
+	jobs := carillonv1connect.NewJobServiceClient(testnet.RPCClient(http.DefaultClient, "http://"+n.addr, connecthttp.WithCompressors()))
 	tomorrow := &carillonv1.Schedule{When: &carillonv1.Schedule_Delay{Delay: durationpb.New(24 * time.Hour)}}
 	for i := range 24 {
 		job := &carillonv1.JobSpec{Id: fmt.Sprint(prefix, i), Payload: make([]byte, 200<<10), Schedule: tomorrow}
@@ -275,7 +275,7 @@ func TestAnOutageBeyondTheHoldLeavesAGapUntilTheNextBase(t *testing.T) {
 	}
 	hasEvents := false
 	noError(t, c.History.ReadBase(t.Context(), c.Bases[len(c.Bases)-1], func(key, _ []byte) error {
-		hasEvents = hasEvents || key[0] == fsm.KindEvent
+		hasEvents = hasEvents || key[0] == keys.KindEvent
 		return nil
 	}))
 	if !hasEvents || !hasText(t, c, after, "during23") {

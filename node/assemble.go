@@ -3,8 +3,8 @@ package node
 import (
 	"context"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/node/internal/admin"
 )
 
 // The services of a node are created in layers. Each constructor takes the layers that it needs and returns its own, so the compiler
@@ -49,7 +49,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 		return nil, err
 	}
 	// A virtual clock waits for the parts that depend on it, so it learns of them last.
-	*c.work = timecontrol.Work{
+	*c.work = admin.ClockWork{
 		Local: n.local, Gateway: routing.gateway, Expander: shards.expander, Tasks: upkeep.tasks, Figures: upkeep.figures,
 		Housekeeper: upkeep.housekeeper, Tombstones: upkeep.tombstones, Permits: upkeep.permits,
 	}

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/split"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
+	"github.com/carillon-scheduler/carillon/node/split"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 func (n *splitNode) setAutoSplit(patch map[string]any) {

@@ -6,9 +6,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/carillon-scheduler/carillon/internal/split"
-	"github.com/carillon-scheduler/carillon/node/internal/export"
+	"github.com/carillon-scheduler/carillon/node/backup/export"
 	"github.com/carillon-scheduler/carillon/node/internal/recovery"
+	"github.com/carillon-scheduler/carillon/node/split"
 )
 
 // newBackupSource lets the API and other nodes export the cluster's data.

@@ -12,13 +12,13 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/internal/api/connector"
 	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/tuning"
 	"github.com/carillon-scheduler/carillon/node/clock"
+	"github.com/carillon-scheduler/carillon/node/internal/admin"
 	"github.com/carillon-scheduler/carillon/node/internal/membership"
-	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
+	"github.com/carillon-scheduler/carillon/node/tuning"
 )
 
 const (
@@ -367,7 +367,7 @@ func (c *Config) validateVirtualClock() error {
 		return nil
 	case c.clustered():
 		return fmt.Errorf("virtual-clock: is only for a single development server and cannot be combined with --peers or --join")
-	case c.VirtualClock.UnixMilli() < 1 || c.VirtualClock.After(timecontrol.LastInstant):
+	case c.VirtualClock.UnixMilli() < 1 || c.VirtualClock.After(admin.LastInstant):
 		return fmt.Errorf("virtual-clock: %s is not between the years 1970 and 9999", c.VirtualClock.UTC().Format(time.RFC3339))
 	}
 	return nil

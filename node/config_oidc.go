@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/carillon-scheduler/carillon/console"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/console"
 	"github.com/carillon-scheduler/carillon/node/internal/identity"
 )
 

@@ -6,8 +6,8 @@ import (
 	"net"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/node/internal/admission"
 	"github.com/carillon-scheduler/carillon/node/internal/identity"
-	"github.com/carillon-scheduler/carillon/node/internal/ratelimit"
 )
 
 // Security holds a node's security settings. The zero value serves plain HTTP and stores data unencrypted. docs/security.md
@@ -82,6 +82,6 @@ func (c *Config) mustEnforce() bool {
 	return !c.Insecure && !isLoopback(host) && c.Security.OwnerToken == ""
 }
 
-func (s *Security) rateLimits() ratelimit.Limits {
-	return ratelimit.Limits{Address: s.AddressRate, Identity: s.IdentityRate, Tenant: s.TenantRate, TrustedProxies: s.TrustedProxies}
+func (s *Security) rateLimits() admission.RateLimits {
+	return admission.RateLimits{Address: s.AddressRate, Identity: s.IdentityRate, Tenant: s.TenantRate, TrustedProxies: s.TrustedProxies}
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
+	"github.com/carillon-scheduler/carillon/node/internal/admin"
 )
 
 // clustered configures the first node of a valid cluster of three, and then applies change.
@@ -61,11 +61,11 @@ func TestConfigValidate(t *testing.T) {
 		}), "must be an address at which the other nodes can reach this one"},
 		{"a virtual clock", func(c *Config) { c.VirtualClock = time.Date(2026, 3, 8, 0, 0, 0, 0, time.UTC) }, ""},
 		{"a virtual clock before 1970", func(c *Config) { c.VirtualClock = time.Unix(0, 0) }, "virtual-clock: 1970-01-01T00:00:00Z is not between the years 1970"},
-		{"a virtual clock after 9999", func(c *Config) { c.VirtualClock = timecontrol.LastInstant.Add(time.Second) }, "virtual-clock:"},
-		{"a virtual clock among peers", clustered(func(c *Config) { c.VirtualClock = timecontrol.LastInstant }),
+		{"a virtual clock after 9999", func(c *Config) { c.VirtualClock = admin.LastInstant.Add(time.Second) }, "virtual-clock:"},
+		{"a virtual clock among peers", clustered(func(c *Config) { c.VirtualClock = admin.LastInstant }),
 			"virtual-clock: is only for a single development server"},
 		{"a virtual clock that joins", clustered(func(c *Config) {
-			c.Peers, c.Join, c.VirtualClock = nil, []string{"127.0.0.1:1"}, timecontrol.LastInstant
+			c.Peers, c.Join, c.VirtualClock = nil, []string{"127.0.0.1:1"}, admin.LastInstant
 		}), "virtual-clock: is only for a single development server"},
 		{"hold", func(c *Config) { c.ClockHold = 25 * time.Hour }, "clock-hold:"},
 	} {

@@ -4,23 +4,23 @@ import (
 	"context"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/quarantine"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/connectors"
+	"github.com/carillon-scheduler/carillon/node/internal/failover"
 	"github.com/carillon-scheduler/carillon/node/internal/observe"
-	"github.com/carillon-scheduler/carillon/node/internal/standby"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
 // newConnectors creates the supervisor of Config.Connectors, or returns nil if there are none. newAPI registers its goroutine.
-func (n *Node) newConnectors(c *core, r routingParts, readiness *observe.Readiness, regions *standby.Reporter) *connectors.Supervisor {
+func (n *Node) newConnectors(c *core, r routingParts, readiness *observe.Readiness, regions *failover.StandbyReporter) *connectors.Supervisor {
 	if len(n.cfg.Connectors) == 0 {
 		return nil
 	}
 	locality := n.cfg.locality()
 	inQuarantine := func(status replica.Status) bool {
-		return fsm.InQuarantine(store.NewReader(n.local.Engine, status.Shard))
+		return quarantine.Active(store.NewReader(n.local.Engine, status.Shard))
 	}
 	supervisor := connectors.New(connectors.Config{
 		Definitions: n.cfg.Connectors, Node: n.cfg.Name, Store: n.local.Store, ConsoleURL: n.consoleURL(),

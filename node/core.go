@@ -7,13 +7,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/node/clock"
+	"github.com/carillon-scheduler/carillon/node/internal/admin"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/internal/observe"
-	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
 )
 
 // core has what every part of a serving node may use, and collects the goroutines and metrics of those parts.
@@ -22,8 +22,8 @@ type core struct {
 	plane   control.Plane
 	alarms  *alarm.Board
 	metrics *observe.Metrics
-	clock   timecontrol.Keeper
-	work    *timecontrol.Work
+	clock   admin.ClockKeeper
+	work    *admin.ClockWork
 	// stopping is closed when the node begins to stop.
 	stopping <-chan struct{}
 
@@ -40,7 +40,7 @@ type namedLoop struct {
 // newCore creates the clock and the alarms.
 func (n *Node) newCore(plane control.Plane, lastStampMS int64, stopping <-chan struct{}) (*core, error) {
 	c := &core{
-		local: n.local, plane: plane, metrics: observe.NewMetrics(), work: &timecontrol.Work{Local: n.local},
+		local: n.local, plane: plane, metrics: observe.NewMetrics(), work: &admin.ClockWork{Local: n.local},
 		stopping: stopping,
 	}
 	var err error
@@ -76,13 +76,13 @@ func (c *core) writeOnce(name string, write func(context.Context) error) {
 }
 
 // newClock gives the node its machine's clock with a guard, or a virtual clock.
-func (n *Node) newClock(c *core, lastStampMS int64) (timecontrol.Keeper, error) {
+func (n *Node) newClock(c *core, lastStampMS int64) (admin.ClockKeeper, error) {
 	if n.cfg.virtual() {
 		level := slog.LevelWarn
 		if n.cfg.InMemory {
 			level = slog.LevelInfo // nobody mistakes it for a production server
 		}
-		return timecontrol.NewVirtual(c.work, n.cfg.VirtualClock, lastStampMS, c.stopping, n.logger, level), nil
+		return admin.NewVirtualClock(c.work, n.cfg.VirtualClock, lastStampMS, c.stopping, n.logger, level), nil
 	}
 	cfg := clock.Config{
 		StepLimit: n.cfg.ClockStepLimit, Hold: n.cfg.ClockHold, Sources: n.cfg.ClockSources, Logger: n.logger, Changed: c.clockChanged,
@@ -96,7 +96,7 @@ func (n *Node) newClock(c *core, lastStampMS int64) (timecontrol.Keeper, error) 
 	}
 	n.local.Clock = guard
 	c.addLoop("clock guard", guard.Run)
-	return timecontrol.System{Guard: guard}, nil
+	return admin.SystemClock{Guard: guard}, nil
 }
 
 // clockChanged is called by the guard's Run method when it starts or stops trusting the clock.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -48,7 +48,7 @@ func TestAnUndecodableRowFailsTheReadAndRaisesAnAlarm(t *testing.T) {
 	a.createLater("default", "q", "damaged")
 	a.ok("POST /v1/queues", `{"name":"audited"}`, nil)
 	a.stop()
-	damageRows(t, dir, fsm.KindJob, fsm.KindEvent, fsm.KindAudit)
+	damageRows(t, dir, keys.KindJob, keys.KindEvent, keys.KindAudit)
 
 	a = runEventNode(t, dir, oneShard)
 	for _, path := range []string{
@@ -73,7 +73,7 @@ func TestMeasuringAConsumersLagReportsAnUndecodableRow(t *testing.T) {
 	a.ok("POST /v1/event-consumers", `{"name":"c"}`, nil)
 	a.createLater("acme", "q", "damaged")
 	a.stop()
-	damageRows(t, dir, fsm.KindEvent)
+	damageRows(t, dir, keys.KindEvent)
 
 	a = runEventNode(t, dir, oneShard)
 	testwait.Within(time.Minute).Until(t, "the alarm is raised", func() bool {

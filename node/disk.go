@@ -5,8 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/node/internal/diskspace"
-	"github.com/carillon-scheduler/carillon/node/internal/diskstall"
+	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/observe"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/store"
@@ -14,7 +13,7 @@ import (
 
 // AutomaticDiskReserve is the value of Config.DiskReserveBytes that reserves 2 % of the file system, at least 1 GiB and at most
 // 8 GiB, but never more than a tenth of it.
-const AutomaticDiskReserve = diskspace.AutomaticReserve
+const AutomaticDiskReserve = datadir.AutomaticReserve
 
 const maxDiskReserveBytes int64 = 1 << 44
 
@@ -28,16 +27,16 @@ func (c *Config) validateDiskReserve() error {
 
 // newDiskWatcher connects the free space of the data directory to admission control, alarms and metrics. It returns a function that
 // reports the latest measurement.
-func (n *Node) newDiskWatcher(c *core, r routingParts, m maintenanceParts, host *replica.Host) func() diskspace.Status {
+func (n *Node) newDiskWatcher(c *core, r routingParts, m maintenanceParts, host *replica.Host) func() datadir.SpaceStatus {
 	if n.cfg.InMemory {
-		return func() diskspace.Status { return diskspace.Status{} }
+		return func() datadir.SpaceStatus { return datadir.SpaceStatus{} }
 	}
 	space := func() (free, total uint64, err error) { return store.DiskSpace(n.cfg.DataDir) }
-	watcher := diskspace.NewWatcher(diskspace.Config{
+	watcher := datadir.NewSpaceWatcher(datadir.SpaceConfig{
 		Dir: n.cfg.DataDir, Space: space, ReserveBytes: n.cfg.DiskReserveBytes,
 		Changed: m.admission.SetBelowReserve, Alarms: c.alarms, Logger: n.logger,
 	}, time.Now())
-	reclaimer := &diskspace.Reclaimer{Status: watcher.Status, Reclaim: n.local.Engine.Reclaim, Logger: n.logger}
+	reclaimer := &datadir.Reclaimer{Status: watcher.Status, Reclaim: n.local.Engine.Reclaim, Logger: n.logger}
 	c.addLoop("disk space", watcher.Run)
 	c.addLoop("reclaim disk space", reclaimer.Run)
 	c.addMetrics(&observe.DiskCollector{Watcher: watcher, Stalls: n.newStallDetector(c, r, host)})
@@ -45,9 +44,9 @@ func (n *Node) newDiskWatcher(c *core, r routingParts, m maintenanceParts, host 
 }
 
 // newStallDetector reports the stalls of the data directory's disk to the alarms and the cluster.
-func (n *Node) newStallDetector(c *core, r routingParts, host *replica.Host) *diskstall.Detector {
+func (n *Node) newStallDetector(c *core, r routingParts, host *replica.Host) *datadir.StallDetector {
 	probe := n.dir.Probe()
-	detector := &diskstall.Detector{
+	detector := &datadir.StallDetector{
 		Dir: n.cfg.DataDir, Probe: probe.Write, SyncAge: host.SyncAge, Changed: r.stalls.SetOwn, Alarms: c.alarms, Logger: n.logger,
 	}
 	c.addLoop("disk stalls", func(ctx context.Context) error {

@@ -7,11 +7,11 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/control/etcdplane"
+	"github.com/carillon-scheduler/carillon/node/internal/admission"
 	"github.com/carillon-scheduler/carillon/node/internal/failover"
 	"github.com/carillon-scheduler/carillon/node/internal/identity"
-	"github.com/carillon-scheduler/carillon/node/internal/ratelimit"
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
@@ -89,7 +89,7 @@ func (n *Node) offerFailover(ctx context.Context) (stop func(), err error) {
 		n.logger.Warn("this node cannot take a failover command while it starts", "error", err)
 		return func() {}, nil
 	}
-	limiter, err := ratelimit.New(n.cfg.Security.rateLimits())
+	limiter, err := admission.NewRateLimiter(n.cfg.Security.rateLimits())
 	if err != nil {
 		return nil, err
 	}

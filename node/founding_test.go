@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/internal/export"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/node/backup/export"
 	"github.com/carillon-scheduler/carillon/node/internal/recovery"
 )
 
@@ -58,8 +58,8 @@ func TestAnInterruptedFirstStartIsNotMistakenForAnUpgrade(t *testing.T) {
 	if err := errors.Join(err, res.Body.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(string(metrics), fmt.Sprintf("\ncarillon_level %d\n", fsm.MaxLevel)) {
-		t.Errorf("the new cluster is ready, but not at level %d", fsm.MaxLevel)
+	if !strings.Contains(string(metrics), fmt.Sprintf("\ncarillon_level %d\n", bound.MaxLevel)) {
+		t.Errorf("the new cluster is ready, but not at level %d", bound.MaxLevel)
 	}
 	n.stop()
 	interruptStart(t, dir, func(s *services) {

@@ -7,8 +7,8 @@ import (
 	"io/fs"
 	"os"
 
+	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/node/internal/identity"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 )

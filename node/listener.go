@@ -3,15 +3,17 @@ package node
 import (
 	"log/slog"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/throughput"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/quarantine"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/expand"
+	"github.com/carillon-scheduler/carillon/node/internal/admin"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
-	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/throughput"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -28,7 +30,7 @@ type shardListener struct {
 func (l *shardListener) OnEstablished(shard uint32, term uint64) {
 	l.logger.Debug("shard established", "shard", shard, "epoch", term)
 	// After an I/O error this finds no quarantine. The dispatcher then meets the error too, and stops the node.
-	if fsm.InQuarantine(store.NewReader(l.local.Engine, shard)) {
+	if quarantine.Active(store.NewReader(l.local.Engine, shard)) {
 		l.local.Quarantine.Add(shard, term)
 		l.local.Dispatcher.Takeover(shard, term) // see idleRows
 		l.tasks.Scan(shard)
@@ -49,7 +51,7 @@ func (l *shardListener) startFiring(shard uint32, term uint64) {
 	l.tasks.Scan(shard)
 }
 
-func (l *shardListener) OnApplied(shard uint32, effects *fsm.Effects) {
+func (l *shardListener) OnApplied(shard uint32, effects *result.Effects) {
 	switch {
 	case !l.local.Quarantine.Has(shard):
 		l.local.Dispatcher.Applied(shard, effects)
@@ -78,7 +80,7 @@ func (l *shardListener) OnApplied(shard uint32, effects *fsm.Effects) {
 }
 
 func (l *shardListener) OnStepDown(shard uint32) {
-	if fsm.SealOf(store.NewReader(l.local.Engine, shard)) == nil {
+	if rows.SealOf(store.NewReader(l.local.Engine, shard)) == nil {
 		l.logger.Warn("shard no longer led here", "shard", shard)
 	}
 	l.local.Quarantine.Remove(shard)
@@ -92,7 +94,7 @@ func (l *shardListener) OnStepDown(shard uint32) {
 // shardHost is what dispatch.Host and expand.Host have in common.
 type shardHost struct {
 	local *hosted.Shards
-	clock timecontrol.Keeper
+	clock admin.ClockKeeper
 }
 
 func (h shardHost) Now() int64 { return h.local.Clock.Now() }
@@ -124,7 +126,7 @@ func (h dispatchHost) ShardOf(tenant, jobID string) uint32 {
 // expandHost implements expand.Host.
 type expandHost struct{ shardHost }
 
-func (h expandHost) Propose(shardID uint32, cmd *storagev1.Command, done func(fsm.Result, error)) {
+func (h expandHost) Propose(shardID uint32, cmd *storagev1.Command, done func(result.Result, error)) {
 	h.local.Host.ProposeAll([]shard.Command{{Shard: shardID, Command: cmd, Relaxed: h.clock.Relaxed(cmd), Done: done}})
 }
 

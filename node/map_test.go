@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 func TestARunningNodeUsesANewlyPublishedMap(t *testing.T) {
@@ -38,7 +38,7 @@ func TestARunningNodeUsesANewlyPublishedMap(t *testing.T) {
 	if !strings.Contains(metrics.Body.String(), "\ncarillon_shards_without_leader 1\n") {
 		t.Error("the metrics do not count the new shard")
 	}
-	backups := carillonv1connect.NewBackupServiceClient(testrpc.Client(&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}, "http://"+running.addr))
+	backups := carillonv1connect.NewBackupServiceClient(testnet.RPCClient(&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}, "http://"+running.addr))
 	layout, err := backups.GetBackupLayout(t.Context(), &carillonv1.GetBackupLayoutRequest{})
 	if err != nil {
 		t.Fatal(err)

@@ -18,16 +18,16 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/lineage"
+	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
+	"github.com/carillon-scheduler/carillon/node/internal/failover"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/internal/membership"
 	"github.com/carillon-scheduler/carillon/node/internal/observe"
-	"github.com/carillon-scheduler/carillon/node/internal/standby"
 	"github.com/carillon-scheduler/carillon/node/internal/web"
+	"github.com/carillon-scheduler/carillon/node/lineage"
 	"github.com/carillon-scheduler/carillon/node/peer"
 	"github.com/carillon-scheduler/carillon/node/route"
 )
@@ -58,7 +58,7 @@ type Node struct {
 	// known are the stores that the directory knew of before this start.
 	known []control.StoreRecord
 	// controlCopy is the directory's copy of the control plane before this start. It is nil unless the cluster has regions.
-	controlCopy *standby.Copy
+	controlCopy *failover.ControlCopy
 	// unregistered describes the restored shards that the directory brings into its cluster.
 	unregistered hosted.Unregistered
 

@@ -19,9 +19,9 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/carillon-scheduler/carillon/internal/testutil/testnode"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
+	"github.com/carillon-scheduler/carillon/node/testnode"
 )
 
 func TestMain(m *testing.M) {

@@ -8,15 +8,14 @@ import (
 
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
-	"github.com/carillon-scheduler/carillon/node/internal/quarantine"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // newQuarantine creates the parts that keep restored shards idle and release them.
-func (n *Node) newQuarantine(c *core) *quarantine.Gate {
-	gate := quarantine.NewGate(c.alarms)
-	releaser := &quarantine.Releaser{Gate: gate, Local: n.local, Calendar: n.zones.Calendar(), Logger: n.logger}
+func (n *Node) newQuarantine(c *core) *hosted.QuarantineGate {
+	gate := hosted.NewQuarantineGate(c.alarms)
+	releaser := &hosted.QuarantineReleaser{Gate: gate, Local: n.local, Calendar: n.zones.Calendar(), Logger: n.logger}
 	c.addLoop("release from quarantine", releaser.Run)
 	c.addMetrics(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "carillon_quarantined_shards", Help: "Shards led by this node that were restored from a backup and have not been released.",

@@ -6,11 +6,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/node/internal/ratelimit"
+	"github.com/carillon-scheduler/carillon/node/internal/admission"
 )
 
-func (n *Node) newRateLimiter(c *core) (*ratelimit.Limiter, error) {
-	limiter, err := ratelimit.New(n.cfg.Security.rateLimits())
+func (n *Node) newRateLimiter(c *core) (*admission.RateLimiter, error) {
+	limiter, err := admission.NewRateLimiter(n.cfg.Security.rateLimits())
 	if err != nil {
 		return nil, err
 	}
@@ -20,11 +20,11 @@ func (n *Node) newRateLimiter(c *core) (*ratelimit.Limiter, error) {
 }
 
 // rateLimitCounters returns the limiter's metrics. Their labels are fixed, and name no caller or tenant.
-func rateLimitCounters(limiter *ratelimit.Limiter) []prometheus.Collector {
+func rateLimitCounters(limiter *admission.RateLimiter) []prometheus.Collector {
 	var counters []prometheus.Collector
-	for label, kind := range map[string]ratelimit.Kind{
-		"address": ratelimit.ByAddress, "identity": ratelimit.ByIdentity, "tenant": ratelimit.ByTenant,
-		"failed_authentication": ratelimit.ByFailure,
+	for label, kind := range map[string]admission.RateKind{
+		"address": admission.ByAddress, "identity": admission.ByIdentity, "tenant": admission.ByTenant,
+		"failed_authentication": admission.ByFailure,
 	} {
 		counters = append(counters, prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "carillon_rate_limited_total", Help: "Calls refused by a rate limit.", ConstLabels: prometheus.Labels{"limit": label},

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"log/slog"
 
-	"github.com/carillon-scheduler/carillon/internal/backup"
-	"github.com/carillon-scheduler/carillon/node/internal/restore"
+	"github.com/carillon-scheduler/carillon/backup/archive"
+	"github.com/carillon-scheduler/carillon/node/backup/restore"
 )
 
 // MaxRestoredShards is the largest RestoreOptions.Shards. It equals the limit of Config.Shards.
@@ -37,7 +37,7 @@ type RestoreResult = restore.Result
 // quarantine: it serves reads, but fires nothing until it is released.
 //
 // If Restore fails or is interrupted, no node starts on the directory, and Restore may be called for it again.
-func Restore(ctx context.Context, source backup.Source, options RestoreOptions) (RestoreResult, error) {
+func Restore(ctx context.Context, source archive.Source, options RestoreOptions) (RestoreResult, error) {
 	return runRestore(ctx, restore.Full(source), options)
 }
 

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
+	"github.com/carillon-scheduler/carillon/shard/eventlog"
 )
 
 func TestANodeWithoutAReplicaForwardsAWaitToTheLeader(t *testing.T) {
@@ -28,7 +28,7 @@ func TestANodeWithoutAReplicaForwardsAWaitToTheLeader(t *testing.T) {
 	awaitEvent := func(job string, limit time.Duration) error {
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
 		defer cancel()
-		return errors.Join(outside.waits.AwaitChange(ctx, 1, eventlog.Subject{Job: fsm.JobRef{Tenant: "default", JobID: job}}, 0), ctx.Err())
+		return errors.Join(outside.waits.AwaitChange(ctx, 1, eventlog.Subject{Job: keys.JobRef{Tenant: "default", JobID: job}}, 0), ctx.Err())
 	}
 	awaitNoError(t, func() error { return awaitEvent("a", time.Minute) })
 	err := awaitEvent("other", 200*time.Millisecond)

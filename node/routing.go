@@ -3,11 +3,10 @@ package node
 import (
 	"context"
 
-	"github.com/carillon-scheduler/carillon/internal/control/placement"
+	"github.com/carillon-scheduler/carillon/control/placement"
+	"github.com/carillon-scheduler/carillon/node/internal/admin"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
-	"github.com/carillon-scheduler/carillon/node/internal/region"
-	"github.com/carillon-scheduler/carillon/node/internal/resultwait"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
 
@@ -20,7 +19,7 @@ type routingParts struct {
 	stalls     *cluster.StalledDisks
 	placement  *cluster.Placement
 	gateway    *gateway.Gateway
-	waits      *resultwait.Waits
+	waits      *gateway.ResultWaits
 	watchdog   *cluster.Watchdog
 	transfers  *cluster.Transfers
 	controller *placement.Controller
@@ -40,7 +39,7 @@ func (n *Node) newRouting(c *core) routingParts {
 		Local: n.local, Peers: n.peers, Leaders: leaders, Placement: replicas, Gossip: gossip, Logger: n.logger,
 		DiskStalled: stalls.PrefersPeers,
 	})
-	waits := resultwait.New(gw, c.stopping)
+	waits := gateway.NewResultWaits(gw, c.stopping)
 	watchdog := &cluster.Watchdog{
 		Local: n.local, Peers: n.peers, StalledDisks: stalls, YieldControlPlane: n.member.YieldLeadership, Alarms: c.alarms,
 		Logger: n.logger,
@@ -54,7 +53,7 @@ func (n *Node) newRouting(c *core) routingParts {
 	}
 	controller := placement.NewController(placement.ControllerConfig{
 		Plane: c.plane, Members: n.member.Members, Transfer: transfers.MoveForBalance, Logger: n.logger, PackLeaders: n.cfg.PackLeaders,
-		Locality: n.cfg.locality(), CaughtUp: region.NewProgress(nodeStatus).CaughtUp,
+		Locality: n.cfg.locality(), CaughtUp: admin.NewRegionProgress(nodeStatus).CaughtUp,
 		MayLead: func(store string) bool { return watchdog.CheckMayLead(store) == nil },
 	})
 	c.addLoop("poller", gw.Poller.Run)

@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"github.com/carillon-scheduler/carillon/node/dispatch"
-	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
+	"github.com/carillon-scheduler/carillon/node/internal/admin"
 )
 
 // Running is the handle that Config.Ready passes to a program that runs a node in its own process. It is safe for concurrent use.
@@ -16,7 +16,7 @@ type Running struct {
 	Handler http.Handler
 
 	dispatcher *dispatch.Dispatcher
-	work       *timecontrol.Work
+	work       *admin.ClockWork
 }
 
 // Work is a snapshot of a node's ready executions, leases and waiting claims.

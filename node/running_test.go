@@ -6,14 +6,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/expand"
+	"github.com/carillon-scheduler/carillon/node/internal/admin"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/maintenance"
-	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -33,11 +34,11 @@ func TestWorkIsNotSettledWhenAClaimComesMeanwhile(t *testing.T) {
 	if _, err := d.Load(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	key := append(fsm.ReadyStreamPrefix("q", 0, "default", ""), "an execution"...)
-	d.Applied(0, &fsm.Effects{Ready: []fsm.ReadyRef{{Key: key, Queue: "q", Tenant: "default"}}})
+	key := append(keys.ReadyStreamPrefix("q", 0, "default", ""), "an execution"...)
+	d.Applied(0, &result.Effects{Ready: []result.ReadyRef{{Key: key, Queue: "q", Tenant: "default"}}})
 	local := &hosted.Shards{Dispatcher: d, Map: shard.NewLiveMap(&shard.Map{})}
 	r := &Running{
-		dispatcher: d, work: &timecontrol.Work{Local: local, Expander: &expand.Expander{}, Tasks: &maintenance.Tasks{}},
+		dispatcher: d, work: &admin.ClockWork{Local: local, Expander: &expand.Expander{}, Tasks: &maintenance.Tasks{}},
 	}
 	r.work.Permits = onPermitRequest(func() {})
 	if work, err := r.Work(t.Context()); err != nil || !work.Settled || work.Queues["q"].Ready != 1 {

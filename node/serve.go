@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/console"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
-	"github.com/carillon-scheduler/carillon/internal/console"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/internal/web"

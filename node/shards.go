@@ -5,11 +5,10 @@ import (
 	"errors"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/throughput"
-	"github.com/carillon-scheduler/carillon/internal/server/tuning"
-	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
@@ -17,6 +16,9 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/observe"
 	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/node/split"
+	"github.com/carillon-scheduler/carillon/node/tuning"
+	"github.com/carillon-scheduler/carillon/shard/throughput"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -93,11 +95,11 @@ func (n *Node) newHostConfig(c *core, r routingParts) (replica.HostConfig, store
 	})
 	c.addLoop("read-ahead", ahead.Run)
 	c.addLoop("leader leases", leases.Run)
-	cache := store.NewCache(n.cfg.RowCacheBytes, fsm.KindReady, fsm.KindLeased).WithTimerBudget(tuning.TimerCacheBytes(n.cfg.DueJobsBytes))
+	cache := store.NewCache(n.cfg.RowCacheBytes, keys.KindReady, keys.KindLeased).WithTimerBudget(tuning.TimerCacheBytes(n.cfg.DueJobsBytes))
 	cfg := replica.HostConfig{
 		Config: replica.Config{
 			Store:           local.Store,
-			OpenMachine:     func(shard uint32, rows fsm.Reader) replica.Machine { return fsm.Open(shard, rows) },
+			OpenMachine:     func(shard uint32, rows rows.Reader) replica.Machine { return fsm.Open(shard, rows) },
 			Cache:           cache,
 			LogBytes:        tuning.LogTailBytes,
 			ArchiveLogBytes: n.cfg.Archive.heldLogBytes(),

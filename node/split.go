@@ -1,16 +1,16 @@
 package node
 
 import (
-	"github.com/carillon-scheduler/carillon/internal/split"
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
-	"github.com/carillon-scheduler/carillon/node/internal/diskspace"
+	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/observe"
 	"github.com/carillon-scheduler/carillon/node/internal/splitter"
+	"github.com/carillon-scheduler/carillon/node/split"
 )
 
 // newSplits creates the parts that plan, coordinate and follow shard splits.
 func (n *Node) newSplits(
-	c *core, r routingParts, verifier *admin.Verifier, disk func() diskspace.Status, archive archiveParts,
+	c *core, r routingParts, verifier *admin.Verifier, disk func() datadir.SpaceStatus, archive archiveParts,
 ) *splitter.Service {
 	reporter := &splitter.Reporter{Local: n.local, Peers: n.peers, Disk: disk, Verification: verifier.Verification}
 	if n.cfg.clustered() {

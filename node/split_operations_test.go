@@ -7,10 +7,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -28,7 +28,7 @@ func (n *splitNode) wantSplitRefused(reason string) {
 		return err
 	})
 	n.awaitPhase("")
-	if meta := fsm.ReadMeta(store.NewReader(n.local.Engine, 1)); meta.Split != nil || meta.CancelledHeir != 0 {
+	if meta := rows.ReadMeta(store.NewReader(n.local.Engine, 1)); meta.Split != nil || meta.CancelledHeir != 0 {
 		n.t.Errorf("the shard has changed: %v", meta)
 	}
 }

@@ -15,18 +15,18 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/split"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testnode"
+	"github.com/carillon-scheduler/carillon/control/etcdplane"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
-	"github.com/carillon-scheduler/carillon/node/internal/admin"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/rescue"
+	"github.com/carillon-scheduler/carillon/node/split"
+	"github.com/carillon-scheduler/carillon/node/testnode"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -264,7 +264,7 @@ func TestACorruptCopyFailsTheSplitAndTheParentServes(t *testing.T) {
 	n.createJobs("a")
 	s := n.prepare(1)
 	b := n.local.Engine.NewBatch()
-	b.DeleteRange(store.AppendKey(nil, s.Heir, []byte{fsm.KindJob}), store.AppendKey(nil, s.Heir, []byte{fsm.KindJob + 1}))
+	b.DeleteRange(store.AppendKey(nil, s.Heir, []byte{keys.KindJob}), store.AppendKey(nil, s.Heir, []byte{keys.KindJob + 1}))
 	_, err := n.local.Engine.Commit(b, false)
 	noError(t, err)
 	n.stop() // the next coordinator verifies again
@@ -334,7 +334,7 @@ func TestThreeNodesSplitWhileOneIsDownOrHasLostItsDisk(t *testing.T) {
 // rescueAlone rescues the directory of a stopped node and starts it without peers.
 func rescueAlone(t *testing.T, cfg Config) *splitNode {
 	t.Helper()
-	rescue, err := admin.OpenRescue(t.Context(), cfg.DataDir, "", cfg.Logger, nil)
+	rescue, err := rescue.Open(t.Context(), cfg.DataDir, "", cfg.Logger, nil)
 	noError(t, err)
 	noError(t, errors.Join(rescue.Run(t.Context(), false), rescue.Close()))
 	cfg.Peers, cfg.ClusterSecretFile, cfg.Listen = nil, "", "127.0.0.1:0"

@@ -15,12 +15,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/internal/maintenance"
+	"github.com/carillon-scheduler/carillon/node/split"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 type jsonObject = map[string]any
@@ -274,7 +274,7 @@ type sealingProposer struct {
 	split shard.Split
 }
 
-func (p sealingProposer) Do(ctx context.Context, id uint32, cmd *storagev1.Command) (fsm.Result, error) {
+func (p sealingProposer) Do(ctx context.Context, id uint32, cmd *storagev1.Command) (result.Result, error) {
 	if id != p.split.Parent || cmd.StartTask == nil {
 		return p.Proposer.Do(ctx, id, cmd)
 	}

@@ -3,19 +3,19 @@ package node
 import (
 	"context"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
-	"github.com/carillon-scheduler/carillon/node/internal/standby"
+	"github.com/carillon-scheduler/carillon/node/internal/failover"
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
 
 // newRegionReporter creates the parts that follow the regions, copy the control plane and report the standbys' lag.
-func (n *Node) newRegionReporter(c *core, r routingParts, host *replica.Host) *standby.Reporter {
+func (n *Node) newRegionReporter(c *core, r routingParts, host *replica.Host) *failover.StandbyReporter {
 	local, region := n.local, n.cfg.locality().Region
-	tracker := standby.NewTracker(host, local.Map, local.Clock, n.controlCopy)
+	tracker := failover.NewStandbyTracker(host, local.Map, local.Clock, n.controlCopy)
 	local.CoveredMS = tracker.CoveredMS
-	copier := standby.NewCopier(standby.CopierConfig{
+	copier := failover.NewCopier(failover.CopierConfig{
 		Engine: local.Engine, Saved: n.controlCopy, NowMS: local.Clock.Now, Covered: tracker.Covered,
 		Fatal: n.terminator.StorageFailed, Logger: n.logger,
 		Changed: func(regions control.Regions) {
@@ -23,11 +23,11 @@ func (n *Node) newRegionReporter(c *core, r routingParts, host *replica.Host) *s
 			tracker.SetActive(regions.MayLackHome(region))
 		},
 	})
-	reporter := &standby.Reporter{
+	reporter := &failover.StandbyReporter{
 		Store: local.Store, Region: region, Copier: copier, Tracker: tracker, Shards: local.Map,
 		Stores: n.peers.Records, Isolated: r.isolation.Active, NowMS: local.Clock.Now,
 	}
-	monitor := &standby.Monitor{Reporter: reporter, Alarms: c.alarms}
+	monitor := &failover.StandbyMonitor{Reporter: reporter, Alarms: c.alarms}
 	c.addMetrics(monitor)
 	etcd, ok := c.plane.(*etcdplane.Etcd)
 	if !ok {

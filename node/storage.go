@@ -1,8 +1,8 @@
 package node
 
 import (
-	"github.com/carillon-scheduler/carillon/internal/server/lineage"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
+	"github.com/carillon-scheduler/carillon/node/lineage"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/store"
 )

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -21,8 +21,8 @@ func TestTheLeaderFinishesAStartedTask(t *testing.T) {
 	}
 	testwait.Within(time.Minute).Until(t, "the task is finished", func() bool {
 		var unfinished []*storagev1.Task
-		err := local.Snapshot(1, func(rows fsm.Reader) error {
-			unfinished = slices.DeleteFunc(fsm.Tasks(rows), (*storagev1.Task).GetFinished)
+		err := local.Snapshot(1, func(reader rows.Reader) error {
+			unfinished = slices.DeleteFunc(rows.Tasks(reader), (*storagev1.Task).GetFinished)
 			return nil
 		})
 		return err == nil && len(unfinished) == 0

@@ -18,12 +18,12 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testnode"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	"github.com/carillon-scheduler/carillon/node/peer"
+	"github.com/carillon-scheduler/carillon/node/testnode"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -91,11 +91,11 @@ func (n *tlsNode) checkEveryProtocol(t *testing.T) {
 		{"Connect", false, connecthttp.WithProtoJSON()}, {"Connect", true, connecthttp.WithProtoJSON()},
 		{"gRPC-web", false, connecthttp.WithGRPCWeb()}, {"gRPC-web", true, connecthttp.WithGRPCWeb()}, {"gRPC", true, connecthttp.WithGRPC()},
 	} {
-		jobs := carillonv1connect.NewJobServiceClient(testrpc.Client(n.client(c.http2), "https://"+n.addr, c.protocol))
+		jobs := carillonv1connect.NewJobServiceClient(testnet.RPCClient(n.client(c.http2), "https://"+n.addr, c.protocol))
 		if _, err := jobs.ListJobs(t.Context(), &carillonv1.ListJobsRequest{}); err != nil {
 			t.Errorf("%s, HTTP/2 %t: %v", c.name, c.http2, err)
 		}
-		jobs = carillonv1connect.NewJobServiceClient(testrpc.Client(n.client(false), "http://"+n.addr, c.protocol))
+		jobs = carillonv1connect.NewJobServiceClient(testnet.RPCClient(n.client(false), "http://"+n.addr, c.protocol))
 		_, err := jobs.ListJobs(t.Context(), &carillonv1.ListJobsRequest{})
 		if connect.CodeOf(err) != connect.CodePermissionDenied {
 			t.Errorf("%s without TLS: %v", c.name, err)

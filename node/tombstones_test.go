@@ -7,9 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/control/etcdplane"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -22,8 +23,8 @@ func (n *splitNode) hasQueueAt(name string, want uint64) error {
 	}
 	for _, id := range n.node.local.Map.Shards() {
 		var got uint64
-		err := n.gateway.View(n.t.Context(), id, false, func(r fsm.Reader) error {
-			got = fsm.ReadQueue(r, name).GetVersion()
+		err := n.gateway.View(n.t.Context(), id, false, func(r rows.Reader) error {
+			got = settings.ReadQueue(r, name).GetVersion()
 			return nil
 		})
 		if err != nil || got != want {

@@ -17,7 +17,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	"github.com/carillon-scheduler/carillon/internal/text/jobtitle"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -185,7 +185,7 @@ func TestAFailureNamesItsErrorsTypeAndLocation(t *testing.T) {
 	s := clienttest.Start(t)
 	create(t, s, client.Job{ID: "a"})
 	s.Advance(time.Second)
-	workers := carillonv1connect.NewWorkerServiceClient(testrpc.Client(http.DefaultClient, "http://"+s.Addr))
+	workers := carillonv1connect.NewWorkerServiceClient(testnet.RPCClient(http.DefaultClient, "http://"+s.Addr))
 	claim := &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"default"}, Wait: durationpb.New(30 * time.Second)}
 	res, err := workers.Claim(t.Context(), claim)
 	check(t, err)

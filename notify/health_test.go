@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 )
 
 type panickingDestination struct{}
@@ -38,7 +38,7 @@ func TestIncidentsThatAQuarantineRefusesStayUnsaved(t *testing.T) {
 		_, _ = io.WriteString(w, `{"code":"failed_precondition","message":"the cluster was restored from a backup and is in quarantine"}`)
 	}))
 	defer server.Close()
-	c, err := client.New(server.URL, client.WithTransport(testrpc.SkipVersionCheck(server.Client())))
+	c, err := client.New(server.URL, client.WithTransport(testnet.SkipVersionCheck(server.Client())))
 	check(t, err)
 	defer c.Close()
 	state := &incidents{changed: true}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/api/attemptlog"
 	"github.com/carillon-scheduler/carillon/internal/text/jobtitle"
-	"github.com/carillon-scheduler/carillon/internal/text/shellword"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -236,7 +236,7 @@ func (m *Message) identityFields() []field {
 // effectFields says what the failure has stopped, and how to continue.
 func (m *Message) effectFields() []field {
 	command := func(name, id string) string {
-		return fmt.Sprintf("carillon %s --tenant %s %s", name, shellword.Quote(m.Tenant), shellword.Argument(id))
+		return fmt.Sprintf("carillon %s --tenant %s %s", name, usertext.ShellQuote(m.Tenant), usertext.ShellArgument(id))
 	}
 	switch {
 	case m.pause != "":

@@ -36,8 +36,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/base/grace"
 	"github.com/carillon-scheduler/carillon/internal/base/panics"
+	"github.com/carillon-scheduler/carillon/internal/base/stopping"
 	"github.com/carillon-scheduler/carillon/internal/text/jobtitle"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -371,7 +371,7 @@ func (n *Notifier) deliverNext(ctx context.Context) (wasDue bool, err error) {
 		m.from = n.config.Sender(in.Last.JobID)
 	}
 	// The grace period also covers taking the lock, which an interrupted save could leave taken.
-	ctx, stop := grace.Extend(ctx, n.config.Grace)
+	ctx, stop := stopping.WithGrace(ctx, n.config.Grace)
 	defer stop()
 	if err := n.store.save(ctx, &n.incidents, true); err != nil {
 		return true, err

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/server/throughput"
+	"github.com/carillon-scheduler/carillon/shard/throughput"
 )
 
 func TestThroughputSumsTheNodesAndNamesThoseWithoutAReport(t *testing.T) {

@@ -14,17 +14,17 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/server/roster"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/activity"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // These limits are those of package query.
@@ -157,9 +157,9 @@ func TestClaimsAndHeartbeatsKeepAWorkerListed(t *testing.T) {
 		return must(s.services.activity.ListWorkers(t.Context(), &carillonv1.ListWorkersRequest{})).Workers
 	}
 	lease := s.startInQueue("q", "a", 1)[0]
-	s.b.pass(roster.ExpiryMS - 1)
+	s.b.pass(backend.WorkerExpiryMS - 1)
 	must(s.HeartbeatExecution(t.Context(), &carillonv1.HeartbeatExecutionRequest{Id: lease.ExecutionId, LeaseToken: lease.LeaseToken, Worker: "w"}))
-	s.b.pass(roster.ExpiryMS - 1)
+	s.b.pass(backend.WorkerExpiryMS - 1)
 	must(s.Heartbeat(t.Context(), &carillonv1.HeartbeatRequest{
 		Worker: "w", Items: []*carillonv1.HeartbeatItem{{ExecutionId: lease.ExecutionId, LeaseToken: lease.LeaseToken}},
 	}))
@@ -175,7 +175,7 @@ func TestClaimsAndHeartbeatsKeepAWorkerListed(t *testing.T) {
 	if s.b.pass(1); list()[0].State != carillonv1.WorkerState_WORKER_STATE_ABSENT {
 		t.Errorf("after more than a minute: %v", list())
 	}
-	if s.b.pass(roster.ExpiryMS); len(list()) != 0 {
+	if s.b.pass(backend.WorkerExpiryMS); len(list()) != 0 {
 		t.Errorf("a silent worker is listed: %v", list())
 	}
 	var waiting uint32
@@ -188,10 +188,10 @@ func TestClaimsAndHeartbeatsKeepAWorkerListed(t *testing.T) {
 
 func TestWorkersAreMergedAcrossNodes(t *testing.T) {
 	b := newFakeBackend(1)
-	s := &activity.Service{Shards: b, Clock: b, Workers: func(context.Context) []roster.Report {
-		return []roster.Report{
-			{Node: "n1", Contacts: []roster.Contact{{Name: "w", Queues: []string{"b", "c"}, LastMS: 1, WaitingClaims: 1}, {Name: "x", LastMS: 1}}},
-			{Node: "n2", Contacts: []roster.Contact{{Name: "w", Queues: []string{"a", "b"}, LastMS: 2, WaitingClaims: 2}}, Incomplete: true},
+	s := &activity.Service{Shards: b, Clock: b, Workers: func(context.Context) []backend.RosterReport {
+		return []backend.RosterReport{
+			{Node: "n1", Contacts: []backend.WorkerContact{{Name: "w", Queues: []string{"b", "c"}, LastMS: 1, WaitingClaims: 1}, {Name: "x", LastMS: 1}}},
+			{Node: "n2", Contacts: []backend.WorkerContact{{Name: "w", Queues: []string{"a", "b"}, LastMS: 2, WaitingClaims: 2}}, Incomplete: true},
 			{Node: "n3", Missing: true},
 		}
 	}}
@@ -245,16 +245,16 @@ func TestLastRunsScanTheLeasesOnceAndStopAtTheirBudget(t *testing.T) {
 	s := newScene(t, 1)
 	s.startInQueue("q", "a", 50)
 	r := scanCounter{s.b.shard(1).state, map[byte]int{}}
-	views, _ := fsm.ListJobs(r, fsm.JobQuery{Where: &storagev1.Selection{Tenant: limits.DefaultName}}, nil, 100, 1000)
+	views, _ := query.ListJobs(r, query.JobQuery{Where: &storagev1.Selection{Tenant: limits.DefaultName}}, nil, 100, 1000)
 	check := func(i int, last *storagev1.Execution, _ bool) {
 		if last.GetJobId() != views[i].JobID {
 			t.Errorf("the last run of %s is %v", views[i].JobID, last)
 		}
 	}
-	if n := fsm.LastRuns(r, views, maxRowsPerPage, check); n != 50 || r.rows[fsm.KindLeased] != 50 {
-		t.Errorf("%d jobs were covered by reading %d leases", n, r.rows[fsm.KindLeased])
+	if n := query.LastRuns(r, views, maxRowsPerPage, check); n != 50 || r.rows[keys.KindLeased] != 50 {
+		t.Errorf("%d jobs were covered by reading %d leases", n, r.rows[keys.KindLeased])
 	}
-	if n := fsm.LastRuns(r, views, 1, check); n != 1 {
+	if n := query.LastRuns(r, views, 1, check); n != 1 {
 		t.Errorf("%d jobs were covered with a budget of one read", n)
 	}
 }

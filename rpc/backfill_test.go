@@ -6,7 +6,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 )
@@ -76,7 +76,7 @@ func TestBackfill(t *testing.T) {
 }
 
 func TestABackfillThatWaitsForItsJobIsExplained(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	s.add(minutely(`"overlap": "OVERLAP_SKIP"`))
 	s.minutes(1)
 	scheduled := s.wantLeases(1)[0]

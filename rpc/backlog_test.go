@@ -10,12 +10,12 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // queues lists all queues in pages of at most size, and how many there were.
@@ -86,7 +86,7 @@ func TestCountingOfQueuesIsBounded(t *testing.T) {
 				Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, State: storagev1.ExecutionState_EXECUTION_STATE_READY,
 				Template: &storagev1.Template{Queue: queue},
 			}
-			rows[string(fsm.ReadyKey(e))] = must(e.MarshalVT())
+			rows[string(keys.Ready(e))] = must(e.MarshalVT())
 		}
 	}
 	put("exact", maxReadyCounted)

@@ -8,19 +8,19 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/cron/schedule"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/transport"
-	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 // nullBackend accepts everything and does nothing, so that what is measured are the handlers.
 type nullBackend struct{ *fakeBackend }
 
-func (nullBackend) Do(_ context.Context, _ uint32, cmd *storagev1.Command) (fsm.Result, error) {
-	return fsm.Result{Items: make([]fsm.Item, len(cmd.CreateJobs.GetItems())+len(cmd.Completions.GetItems()))}, nil
+func (nullBackend) Do(_ context.Context, _ uint32, cmd *storagev1.Command) (result.Result, error) {
+	return result.Result{Items: make([]result.Item, len(cmd.CreateJobs.GetItems())+len(cmd.Completions.GetItems()))}, nil
 }
 
 func benchBatch(n int) *carillonv1.BatchCreateJobsRequest {

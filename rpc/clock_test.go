@@ -10,17 +10,17 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // fakeClock says where it was to go, and gets half way.
 type fakeClock struct {
 	goals   []backend.ClockGoal
-	refusal *fsm.Refusal
+	refusal *result.Refusal
 }
 
 func (c *fakeClock) Clock(context.Context) (backend.ClockStatus, error) {
@@ -76,7 +76,7 @@ func TestAdvanceClock(t *testing.T) {
 	if len(s.b.goals) != 3 {
 		t.Errorf("asked for %v", s.b.goals)
 	}
-	s.b.refusal = &fsm.Refusal{Code: fsm.FailedPrecondition, Message: "this server keeps its machine's time"}
+	s.b.refusal = &result.Refusal{Code: result.FailedPrecondition, Message: "this server keeps its machine's time"}
 	_, err := s.AdvanceClock(t.Context(), by(durationpb.New(time.Second)))
 	wantCode(t, err, connect.CodeFailedPrecondition)
 }

@@ -13,15 +13,14 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
-	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // W5: the answer is lost, the caller retries: same key and body, same id and answer. Same key, other body: conflict.
@@ -142,17 +141,17 @@ func TestExplicitDefaultsAreNoDifference(t *testing.T) {
 // The derivations of ids are promises: a retry after an upgrade must meet the same job.
 func TestDerivedIdentitiesArePinned(t *testing.T) {
 	for got, want := range map[string]string{
-		ident.JobIDFromKey("default", "k"):           "TR01wmXkQ4TTnvvS",
-		ident.JobIDFromBatch("default", "r", 0):      "GwmCYiegnzvJz4BT",
-		ident.JobIDFromBatch("default", "r", 1):      "W6es4jX7mLBFlrrZ",
-		ident.DiscriminatorFromKey("plain-key:1"):    "plain-key:1",
-		ident.DiscriminatorFromKey("with a space ~"): "W6lATb6lGOAYdba5",
+		propose.JobIDFromKey("default", "k"):           "TR01wmXkQ4TTnvvS",
+		propose.JobIDFromBatch("default", "r", 0):      "GwmCYiegnzvJz4BT",
+		propose.JobIDFromBatch("default", "r", 1):      "W6es4jX7mLBFlrrZ",
+		propose.DiscriminatorFromKey("plain-key:1"):    "plain-key:1",
+		propose.DiscriminatorFromKey("with a space ~"): "W6lATb6lGOAYdba5",
 	} {
 		if got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	if ident.JobIDFromKey("a", "bc") == ident.JobIDFromKey("ab", "c") {
+	if propose.JobIDFromKey("a", "bc") == propose.JobIDFromKey("ab", "c") {
 		t.Error("two identities run together")
 	}
 }
@@ -258,7 +257,7 @@ func TestChunksAreBounded(t *testing.T) {
 			}
 			seen[i], last[c.Shard], total = true, i, total+sizes[i]
 		}
-		if len(c.Items) == 0 || len(c.Items) > fsm.MaxBatch || total > propose.MaxChunkBytes && len(c.Items) > 1 {
+		if len(c.Items) == 0 || len(c.Items) > bound.MaxBatch || total > propose.MaxChunkBytes && len(c.Items) > 1 {
 			t.Errorf("a chunk of %d items, %d bytes", len(c.Items), total)
 		}
 	}

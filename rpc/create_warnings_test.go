@@ -13,9 +13,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
@@ -23,6 +22,7 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/jobs"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // warningsDuring runs a handler within a call, and returns the call's warnings as "code: message" lines.
@@ -53,7 +53,7 @@ type viewCounter struct {
 	n  int
 }
 
-func (v *viewCounter) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
+func (v *viewCounter) View(ctx context.Context, shard uint32, stale bool, fn func(rows.Reader) error) error {
 	v.mu.Lock()
 	v.n++
 	v.mu.Unlock()

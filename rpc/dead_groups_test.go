@@ -12,11 +12,12 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // failPermanently makes a dead letter with each error.
@@ -73,7 +74,7 @@ type interruptedViewer struct {
 	hasViewed atomic.Bool
 }
 
-func (v *interruptedViewer) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
+func (v *interruptedViewer) View(ctx context.Context, shard uint32, stale bool, fn func(rows.Reader) error) error {
 	err := v.Viewer.View(ctx, shard, stale, fn)
 	if !v.hasViewed.Swap(true) {
 		v.interrupt()
@@ -131,9 +132,9 @@ func TestAScanOfDeadLettersStopsAtItsLimits(t *testing.T) {
 	s := newScene(t, 1)
 	s.failPermanently("a", "b", "c")
 	for _, c := range []struct{ rows, bytes, want int }{{3, 1 << 20, 3}, {2, 1 << 20, 2}, {3, 1, 1}} {
-		err := s.services.backlog.Shards.View(t.Context(), 1, false, func(r fsm.Reader) error {
+		err := s.services.backlog.Shards.View(t.Context(), 1, false, func(r rows.Reader) error {
 			found := 0
-			more := fsm.ScanDead(r, &storagev1.Selection{Tenant: limits.DefaultName}, c.rows, c.bytes, func(*storagev1.Execution) { found++ })
+			more := query.ScanDead(r, &storagev1.Selection{Tenant: limits.DefaultName}, c.rows, c.bytes, func(*storagev1.Execution) { found++ })
 			if found != c.want || more != (c.want < 3) {
 				t.Errorf("%+v: found %d, more: %t", c, found, more)
 			}

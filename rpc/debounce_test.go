@@ -9,7 +9,7 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/check"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -170,7 +170,7 @@ func TestADebouncedJobWaitsForItsRunningPredecessor(t *testing.T) {
 				t.Errorf("the successor is %v, want it blocked by %s", e, old.JobId)
 			}
 			shows(t, s.explain(id).String(), "the previous job of its debounce key, which is running")
-			fsm.Check(s.b.shard(1).state, func(v fsm.Violation) { t.Error(v) })
+			check.Shard(s.b.shard(1).state, func(v check.Violation) { t.Error(v) })
 			end(s, old)
 			must(s.finish(s.wantPayloads("newest")[0], &carillonv1.Succeeded{}))
 			s.b.pass(time.Hour.Milliseconds())

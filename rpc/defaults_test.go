@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -18,10 +18,10 @@ import (
 func specOf(text string) *carillonv1.JobSpec { return messageOf(&carillonv1.JobSpec{}, text) }
 
 // sceneBeforeUpgrade returns a scene at the level of version 0.5.0.
-func sceneBeforeUpgrade(t *testing.T) jobScene { return newJobScene(t, fsm.SafeDefaultsLevel-1) }
+func sceneBeforeUpgrade(t *testing.T) jobScene { return newJobScene(t, bound.SafeDefaultsLevel-1) }
 
 func (s jobScene) upgrade() {
-	s.b.shard(1).apply(s.b.now, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.SafeDefaultsLevel}})
+	s.b.shard(1).apply(s.b.now, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: bound.SafeDefaultsLevel}})
 }
 
 func (s jobScene) wantRetry(id string, attempts uint32, maxDelay time.Duration) {
@@ -44,7 +44,7 @@ const (
 )
 
 func TestAJobIsRetriedForOverAnHourByDefault(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	lease, began := s.claimOne(&carillonv1.JobSpec{}), s.b.now
 	for lease.Attempt < 20 {
 		must(s.finish(lease, &carillonv1.Failed{}))
@@ -92,7 +92,7 @@ func TestARequestThatIsRetriedAcrossTheUpgradeGetsItsResult(t *testing.T) {
 }
 
 func TestARetriedCreateMaySpellOutADefaultButNotChangeIt(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	s.add(minutely(`"priority": 1`))
 	s.add(minutely(`"priority": 1, "retry": {"maxAttempts": 20, "maxDelay": "600s"}`))
 	for _, retry := range []string{`{"maxAttempts": 5}`, `{"maxDelay": "3600s"}`, `{"maxAttempts": 5, "maxDelay": "3600s"}`} {
@@ -150,7 +150,7 @@ func TestAPutWithoutTheFormerOptionsLeavesAStoredJobStrict(t *testing.T) {
 }
 
 func TestAQueuesRetryPolicyGetsTheDefaultsOfItsTime(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	policy := &carillonv1.RetryPolicy{FirstDelay: durationpb.New(2 * time.Second)}
 	s.setQueueRetry(policy)
 	s.add(minutely(`"priority": 1`))
@@ -179,7 +179,7 @@ func TestNoRetryStartsAfterTheTimeLimit(t *testing.T) {
 		"unless the queue allows it":        {nil, lenient, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newJobScene(t, fsm.MaxLevel)
+			s := newJobScene(t, bound.MaxLevel)
 			s.setQueueRetry(c.queue)
 			must(s.finish(s.claimOne(&carillonv1.JobSpec{Retry: c.job}), &carillonv1.Failed{}))
 			s.b.pass(2000)
@@ -200,7 +200,7 @@ func TestAnInterruptedOnlyAttemptIsADeadLetter(t *testing.T) {
 		"of a step":  {specOf(`{"retry": {"maxAttempts": 1}, "steps": [{"name": "a", "retry": {"firstDelay": "2s"}}]}`), nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newJobScene(t, fsm.MaxLevel)
+			s := newJobScene(t, bound.MaxLevel)
 			s.setQueueRetry(c.queue)
 			lease := s.claimOne(c.job)
 			if !lease.AtMostOnce {
@@ -238,7 +238,7 @@ func TestAStepKeepsTheRetrySettingsThatItDoesNotName(t *testing.T) {
 		{`{"firstDelay": "30s"}`, `{"firstDelay": "1s"}`, 20, 1},
 		{`{"firstDelay": "7200s"}`, `{"maxLost": 1}`, 20, 7200},
 	} {
-		s := newJobScene(t, fsm.MaxLevel)
+		s := newJobScene(t, bound.MaxLevel)
 		lease := s.claimOne(specOf(`{"retry": ` + c.job + `, "steps": [{"name": "a", "retry": ` + c.step + `}]}`))
 		must(s.finish(lease, &carillonv1.Failed{}))
 		s.b.pass(int64(c.delay) * 890)

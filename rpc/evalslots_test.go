@@ -9,9 +9,9 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // Who waits for a turn gets it, gives up, or is refused with a hint when it does not come.

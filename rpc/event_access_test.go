@@ -8,9 +8,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // fixedRecords has one consumer and one token, and ignores deletions.

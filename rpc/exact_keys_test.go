@@ -11,10 +11,10 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // switchExactKeys applies the nth change to the setting of queue q in one shard. Odd changes turn it on.
@@ -34,7 +34,7 @@ type interleavingBackend struct {
 	before func()
 }
 
-func (b *interleavingBackend) Do(ctx context.Context, id uint32, cmd *storagev1.Command) (fsm.Result, error) {
+func (b *interleavingBackend) Do(ctx context.Context, id uint32, cmd *storagev1.Command) (result.Result, error) {
 	b.before()
 	return b.fakeBackend.Do(ctx, id, cmd)
 }

@@ -13,12 +13,13 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // W4: cancelling is terminal; a holder is told by its next heartbeat.
@@ -70,7 +71,7 @@ func TestMovedIsTriedAgain(t *testing.T) {
 		t.Errorf("after %d tries: %v", tries, err)
 	}
 	s.b.fail = func(uint32, *storagev1.Command) error {
-		return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.Moved, Message: "moved"}}
+		return &shard.Refused{Refusal: &result.Refusal{Code: result.Moved, Message: "moved"}}
 	}
 	_, err := s.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: id})
 	wantCode(t, err, connect.CodeUnavailable)
@@ -258,7 +259,7 @@ func TestRequeueByIDsWithALargePayload(t *testing.T) {
 	if res := must(s.RequeueDeadLetters(t.Context(), req)); res.Task.DoneCount != 40 {
 		t.Errorf("requeued: %v", res)
 	}
-	most := 1 + len(req.ExecutionIds)*len(req.Payload)/(fsm.MaxRequeuedBytes*9/10)
+	most := 1 + len(req.ExecutionIds)*len(req.Payload)/(bound.MaxRequeuedBytes*9/10)
 	if n := int(s.b.commands - before); n > most {
 		t.Errorf("40 dead letters with a payload of %d bytes took %d commands; want at most %d", len(req.Payload), n, most)
 	}

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -38,7 +38,7 @@ func (s jobScene) explainedAs(reasons string) string {
 }
 
 func TestAStepIsExplainedFromItsFirstFailureToItsLast(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	lease := s.claimOne(&carillonv1.JobSpec{Id: "j"})
 	s.recordEntries(lease, failedCall("ship", 1, `,"timedOut":true`))
 	shows(t, s.explainedAs("RUNNING STEP_RETRY"),
@@ -58,7 +58,7 @@ func TestAStepIsExplainedFromItsFirstFailureToItsLast(t *testing.T) {
 }
 
 func TestTheAdviceForAFailedStepSaysWhatARequeueDoes(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	lease := s.claimOne(&carillonv1.JobSpec{Id: "j"})
 	s.recordEntries(lease, failedCall("ship", 1, `,"nonRetryable":true`), failedCall("refund", 1, `,"nonRetryable":true`))
 	must(s.finish(lease, &carillonv1.Failed{NonRetryable: true, FailedStep: "refund"}))
@@ -75,7 +75,7 @@ func TestTheAdviceForAFailedStepSaysWhatARequeueDoes(t *testing.T) {
 }
 
 func TestOnlyTheLatestFailedStepsAreExplained(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	lease := s.claimOne(&carillonv1.JobSpec{Id: "j"})
 	for _, name := range numberedTexts("part %d", 6) {
 		s.recordEntries(lease, failedCall(name, 1, ""))
@@ -85,7 +85,7 @@ func TestOnlyTheLatestFailedStepsAreExplained(t *testing.T) {
 
 func TestASuspensionIsExplainedByTheTimerThatEndsFirst(t *testing.T) {
 	for sleep, want := range map[string]string{"30s": "SLEEPING STEP_RETRY", "90s": "STEP_RETRY"} {
-		s := newJobScene(t, fsm.MaxLevel)
+		s := newJobScene(t, bound.MaxLevel)
 		lease := s.claimOne(&carillonv1.JobSpec{Id: "j"})
 		s.recordEntries(lease, failedCall("ship", 1, ""), `"name":"nap","sleep":{"duration":"`+sleep+`"}`)
 		must(s.finish(lease, &carillonv1.Snoozed{Awaits: []string{"ship", "nap"}}))
@@ -97,7 +97,7 @@ func TestASuspensionIsExplainedByTheTimerThatEndsFirst(t *testing.T) {
 
 func TestAWaitIsExplainedWhileTheWorkerKeepsItsLease(t *testing.T) {
 	const wait, sleep = `"name":"ok","wait":{"signals":["ok"]}`, `"name":"timer","sleep":{"duration":"20s"}`
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	lease := s.claimOne(&carillonv1.JobSpec{Id: "j"})
 	s.recordEntries(lease, `"name":"charge","run":{}`)
 	s.explainedAs("RUNNING")
@@ -118,7 +118,7 @@ func TestAWaitIsExplainedWhileTheWorkerKeepsItsLease(t *testing.T) {
 
 func TestACleanupIsExplainedWithoutTheCallsThatItInterrupted(t *testing.T) {
 	for isForced, outcome := range map[bool]string{false: "ran to its end", true: "did not finish cleaning up"} {
-		s := newJobScene(t, fsm.MaxLevel)
+		s := newJobScene(t, bound.MaxLevel)
 		lease := s.claimOne(&carillonv1.JobSpec{Id: "j", CleanupTimeout: durationpb.New(time.Hour)})
 		id := lease.ExecutionId
 		s.recordEntries(lease, failedCall("ship", 1, ""), `"name":"ok","wait":{"signals":["ok"]}`)
@@ -137,7 +137,7 @@ func TestACleanupIsExplainedWithoutTheCallsThatItInterrupted(t *testing.T) {
 }
 
 func TestACompensationThatOutlastsTheCleanupIsNamed(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	lease := s.claimOne(&carillonv1.JobSpec{Id: "j", CleanupTimeout: durationpb.New(time.Hour)})
 	s.recordEntries(lease, failedCall("refund", 1, ""))
 	must(s.finish(lease, &carillonv1.Snoozed{Awaits: []string{"refund"}}))

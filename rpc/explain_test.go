@@ -9,11 +9,11 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 func (s *scene) explain(id string) *carillonv1.ExplainJobResponse {
@@ -110,7 +110,7 @@ func TestARunFromBeforeAChangeOfTheScheduleIsExplainedWithItsOwnSettings(t *test
 		{`{"schedule": {"every": {"interval": "7200s"}}}`, "schedule.every.interval"},
 	} {
 		t.Run(change.path, func(t *testing.T) {
-			s := newJobScene(t, fsm.MaxLevel)
+			s := newJobScene(t, bound.MaxLevel)
 			s.add(`{"schedule": {"every": {"interval": "3600s"}, "spread": "10s"}}`)
 			s.minutes(62)
 			s.change(change.patch, change.path)

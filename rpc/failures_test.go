@@ -11,6 +11,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
@@ -178,10 +180,10 @@ func (s *scene) appendEvents(shard uint32, records int, events []*storagev1.Even
 	meta := sh.machine.Meta()
 	record := must((&storagev1.EventRecord{AtMs: meta.ClockMs, Events: events}).MarshalVT())
 	for range records {
-		sh.state.Set(fsm.EventKey(meta.EventOffset), record)
+		sh.state.Set(keys.Event(meta.EventOffset), record)
 		meta.EventOffset++
 	}
-	sh.state.Set(fsm.MetaKey(), must(meta.MarshalVT()))
+	sh.state.Set(keys.Meta(), must(meta.MarshalVT()))
 }
 
 func TestAFailureIsFoundBehindManySuccesses(t *testing.T) {
@@ -236,7 +238,7 @@ func TestFailuresSayWhenEventsWereTrimmed(t *testing.T) {
 		if got := knownFrom(oldMS); got <= oldMS || got > s.b.now || knownFrom(0) != got || knownFrom(got) != 0 {
 			t.Errorf("a log trimmed after %d is known from %d", oldMS, got)
 		}
-		if s.b.shard(1).machine.Meta().Level == fsm.MaxLevel && knownFrom(oldMS+1) != 0 {
+		if s.b.shard(1).machine.Meta().Level == bound.MaxLevel && knownFrom(oldMS+1) != 0 {
 			t.Error("the time in which nothing happened is reported as trimmed")
 		}
 	}

@@ -6,8 +6,10 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/partition"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // splitNode is one node's view of a fakeBackend whose shards split. It hears of a split when a linearizable read meets the sealed
@@ -25,14 +27,14 @@ func (n *splitNode) Shards() []uint32 { return n.known.Shards() }
 
 func (n *splitNode) ShardOf(tenant, jobID string) uint32 { return n.known.ShardOf(tenant, jobID) }
 
-func (n *splitNode) View(ctx context.Context, id uint32, stale bool, fn func(fsm.Reader) error) error {
+func (n *splitNode) View(ctx context.Context, id uint32, stale bool, fn func(rows.Reader) error) error {
 	if n.beforeView != nil {
 		if err := n.beforeView(id); err != nil {
 			return err
 		}
 	}
-	return n.fakeBackend.View(ctx, id, stale, func(r fsm.Reader) error {
-		if split := fsm.SealOf(r); split != nil && (!stale || !n.Current().Has(id)) {
+	return n.fakeBackend.View(ctx, id, stale, func(r rows.Reader) error {
+		if split := rows.SealOf(r); split != nil && (!stale || !n.Current().Has(id)) {
 			n.known.Publish(n.newest.Current())
 			return &shard.Retired{Shard: id, Version: split.MapVersion}
 		}
@@ -75,8 +77,8 @@ func (s *splitScene) split(parents ...uint32) {
 				s.t.Errorf("split shard %d: %s", id, refusal.Message)
 			}
 		}
-		heir, other := fsm.SplitViews(parent.state)
-		for _, rows := range []fsm.Reader{heir, other} {
+		heir, other := partition.SplitViews(parent.state)
+		for _, rows := range []rows.Reader{heir, other} {
 			child := &fakeShard{id: uint32(len(s.b.shards) + 1), state: memoryState{}, index: parent.index}
 			rows.Scan([]byte{'a'}, []byte{'z' + 1}, func(key, value []byte) bool {
 				child.state.Set(key, bytes.Clone(value))

@@ -12,18 +12,20 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/server/journalwatch"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/cluster"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/executions"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/jobs"
-	"github.com/carillon-scheduler/carillon/rpc/internal/service/pauses"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/queues"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/schedules"
-	"github.com/carillon-scheduler/carillon/rpc/internal/service/tenants"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/workers"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // startMS is where the fake clock starts: 2026-01-01T00:00:00Z.
@@ -61,7 +63,7 @@ type fakeBackend struct {
 	onPoll   func(backend.PollRequest)
 	released []*storagev1.Execution
 	commands int
-	journals journalwatch.Watcher
+	journals backend.JournalWatcher
 }
 
 type fakeShard struct {
@@ -70,7 +72,7 @@ type fakeShard struct {
 	machine *fsm.Machine
 	index   uint64
 	// journals, if set, is notified of changes to journals.
-	journals *journalwatch.Watcher
+	journals *backend.JournalWatcher
 }
 
 func newFakeBackend(shards int) *fakeBackend {
@@ -85,9 +87,9 @@ func newFakeBackend(shards int) *fakeBackend {
 		sh.machine = fsm.Open(sh.id, sh.state)
 		b.shards = append(b.shards, sh)
 		sh.apply(b.now, &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "store"}})
-		sh.apply(b.now, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.MaxLevel}})
+		sh.apply(b.now, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: bound.MaxLevel}})
 	}
-	var slots [fsm.Slots]uint32
+	var slots [keys.Slots]uint32
 	for slot := range slots {
 		slots[slot] = ids[slot%shards]
 	}
@@ -95,7 +97,7 @@ func newFakeBackend(shards int) *fakeBackend {
 	return b
 }
 
-func (sh *fakeShard) apply(nowMS int64, cmd *storagev1.Command) fsm.Result {
+func (sh *fakeShard) apply(nowMS int64, cmd *storagev1.Command) result.Result {
 	sh.index++
 	results, effects := sh.machine.Apply(sh.state, sh.index, &storagev1.Entry{
 		Term: 1, StampMs: nowMS, Commands: []*storagev1.Command{cmd.CloneVT()},
@@ -139,9 +141,9 @@ func (b *fakeBackend) DoAll(ctx context.Context, cmds []shard.Command) []shard.O
 	return all
 }
 
-func (b *fakeBackend) Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error) {
+func (b *fakeBackend) Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (result.Result, error) {
 	if err := ctx.Err(); err != nil {
-		return fsm.Result{}, err
+		return result.Result{}, err
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -151,18 +153,18 @@ func (b *fakeBackend) Do(ctx context.Context, shard uint32, cmd *storagev1.Comma
 		failure = b.fail(shard, cmd)
 	}
 	if failure != nil && !b.applied {
-		return fsm.Result{}, failure
+		return result.Result{}, failure
 	}
-	result := b.shard(shard).apply(b.now, cmd)
-	for step := result; cmd.StartBackfill != nil && step.Refusal == nil && step.Task.Backfill.Schedule.Every != nil; {
+	res := b.shard(shard).apply(b.now, cmd)
+	for step := res; cmd.StartBackfill != nil && step.Refusal == nil && step.Task.Backfill.Schedule.Every != nil; {
 		if step = b.shard(shard).apply(b.now, &storagev1.Command{StepTask: &storagev1.StepTask{Id: step.Task.Id}}); !step.More {
 			break
 		}
 	}
 	if failure != nil {
-		return fsm.Result{}, failure
+		return result.Result{}, failure
 	}
-	return result, nil
+	return res, nil
 }
 
 func (b *fakeBackend) Admit(_ uint32, queue string, priority uint32) error {
@@ -172,15 +174,15 @@ func (b *fakeBackend) Admit(_ uint32, queue string, priority uint32) error {
 	return nil
 }
 
-func (b *fakeBackend) TakeQuota(_ context.Context, _ time.Duration, _ uint32, tenant string, _ fsm.Usage) (string, func(bool)) {
+func (b *fakeBackend) TakeQuota(_ context.Context, _ time.Duration, _ uint32, tenant string, _ rows.Usage) (string, func(bool)) {
 	return b.full[tenant], func(bool) {}
 }
 
-func (b *fakeBackend) TenantUsage(string) (fsm.Usage, bool) {
-	return fsm.Usage{PendingJobs: 7, StoredBytes: 1000}, false
+func (b *fakeBackend) TenantUsage(string) (rows.Usage, bool) {
+	return rows.Usage{PendingJobs: 7, StoredBytes: 1000}, false
 }
 
-func (b *fakeBackend) View(_ context.Context, shard uint32, _ bool, fn func(fsm.Reader) error) error {
+func (b *fakeBackend) View(_ context.Context, shard uint32, _ bool, fn func(rows.Reader) error) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.failView != nil {
@@ -201,7 +203,7 @@ func (b *fakeBackend) Poll(_ context.Context, req backend.PollRequest) ([]*stora
 	defer b.mu.Unlock()
 	var leases []*storagev1.Execution
 	for _, sh := range b.shards {
-		for _, value := range sh.state.rows(fsm.KindLeased) {
+		for _, value := range sh.state.rows(keys.KindLeased) {
 			e := &storagev1.Execution{}
 			if err := e.UnmarshalVT(value); err != nil {
 				return nil, err
@@ -217,8 +219,8 @@ func (b *fakeBackend) Poll(_ context.Context, req backend.PollRequest) ([]*stora
 	for _, sh := range b.shards {
 		sh.apply(b.now, &storagev1.Command{Advance: &storagev1.Advance{Limit: 1000}})
 		var picks [][]byte
-		for key := range sh.state.scan(fsm.KindReady) {
-			if ref, err := fsm.DecodeReady(key); err == nil && slices.Contains(req.Queues, ref.Queue) && len(leases)+len(picks) < req.Max {
+		for key := range sh.state.scan(keys.KindReady) {
+			if ref, err := query.DecodeReady(key); err == nil && slices.Contains(req.Queues, ref.Queue) && len(leases)+len(picks) < req.Max {
 				picks = append(picks, bytes.Clone(key))
 			}
 		}
@@ -242,11 +244,11 @@ func put[S interface{ GetVersion() uint64 }](all map[string]S, name string, expe
 	var none S
 	switch {
 	case ok && expected == 0:
-		return none, &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.AlreadyExists, Message: name + " exists"}}
+		return none, &shard.Refused{Refusal: &result.Refusal{Code: result.AlreadyExists, Message: name + " exists"}}
 	case !ok && expected != 0:
-		return none, &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.NotFound, Message: name + " is unknown"}}
+		return none, &shard.Refused{Refusal: &result.Refusal{Code: result.NotFound, Message: name + " is unknown"}}
 	case ok && expected != backend.AnyVersion && expected != current.GetVersion():
-		return none, &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.Aborted, Message: "stale version", Version: current.GetVersion()}}
+		return none, &shard.Refused{Refusal: &result.Refusal{Code: result.Aborted, Message: "stale version", Version: current.GetVersion()}}
 	}
 	version := uint64(1)
 	if ok {
@@ -273,7 +275,7 @@ func (b *fakeBackend) Queue(_ context.Context, name string) (*storagev1.QueueSet
 	if s := b.queues[name]; s != nil {
 		return s, nil
 	}
-	return nil, &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.NotFound, Message: "no queue " + name}}
+	return nil, &shard.Refused{Refusal: &result.Refusal{Code: result.NotFound, Message: "no queue " + name}}
 }
 
 func (b *fakeBackend) Queues(context.Context) ([]*storagev1.QueueSettings, error) {
@@ -284,9 +286,9 @@ func (b *fakeBackend) DeleteQueue(_ context.Context, name string, expected uint6
 	current := b.queues[name]
 	switch {
 	case current == nil:
-		return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.NotFound, Message: "no queue " + name}}
+		return &shard.Refused{Refusal: &result.Refusal{Code: result.NotFound, Message: "no queue " + name}}
 	case expected != backend.AnyVersion && expected != current.Version:
-		return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.Aborted, Message: "stale version", Version: current.Version}}
+		return &shard.Refused{Refusal: &result.Refusal{Code: result.Aborted, Message: "stale version", Version: current.Version}}
 	}
 	delete(b.queues, name)
 	return nil
@@ -309,7 +311,7 @@ func (b *fakeBackend) Tenant(_ context.Context, name string) (*storagev1.TenantS
 	if s := b.tenants[name]; s != nil {
 		return s, nil
 	}
-	return nil, &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.NotFound, Message: "no tenant " + name}}
+	return nil, &shard.Refused{Refusal: &result.Refusal{Code: result.NotFound, Message: "no tenant " + name}}
 }
 
 func (b *fakeBackend) Tenants(context.Context) ([]*storagev1.TenantSettings, error) {
@@ -333,7 +335,7 @@ func (b *fakeBackend) PauseRule(_ context.Context, id string) (*storagev1.PauseR
 	if r := b.rules[id]; r != nil && !r.Deleted {
 		return r, nil
 	}
-	return nil, &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.NotFound, Message: "no pause rule " + id}}
+	return nil, &shard.Refused{Refusal: &result.Refusal{Code: result.NotFound, Message: "no pause rule " + id}}
 }
 
 func (b *fakeBackend) PauseRules(context.Context) ([]*storagev1.PauseRule, error) {
@@ -372,7 +374,7 @@ func (b *fakeBackend) RunTask(ctx context.Context, task *storagev1.StartTask) (b
 		sum.Done += result.Task.DoneCount
 		sum.Seen += result.Task.SeenCount
 		sum.Refused += result.Task.RefusedCount
-		sum.Notes = fsm.AddRequeueNotes(sum.Notes, result.Task.Notes.GetNotes()...)
+		sum.Notes = rows.AddNotes(sum.Notes, result.Task.Notes.GetNotes()...)
 	}
 	return sum, nil
 }
@@ -497,8 +499,8 @@ type (
 	workerHandlers    = workers.Service
 	executionHandlers = executions.Service
 	queueHandlers     = queues.Service
-	tenantHandlers    = tenants.Service
-	pauseHandlers     = pauses.Service
+	tenantHandlers    = queues.Tenants
+	pauseHandlers     = queues.Pauses
 	clusterHandlers   = cluster.Service
 )
 

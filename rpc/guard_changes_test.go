@@ -8,7 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -90,24 +92,24 @@ type crowdedBackend struct {
 	scans int
 }
 
-func (b *crowdedBackend) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
-	return b.fakeBackend.View(ctx, shard, stale, func(r fsm.Reader) error { return fn(crowdedReader{r, &b.scans}) })
+func (b *crowdedBackend) View(ctx context.Context, shard uint32, stale bool, fn func(rows.Reader) error) error {
+	return b.fakeBackend.View(ctx, shard, stale, func(r rows.Reader) error { return fn(crowdedReader{r, &b.scans}) })
 }
 
 type crowdedReader struct {
-	fsm.Reader
+	rows.Reader
 	scans *int
 }
 
 func (r crowdedReader) Scan(start, end []byte, fn func(key, value []byte) bool) {
-	if start[0] != fsm.KindLeased {
+	if start[0] != keys.KindLeased {
 		r.Reader.Scan(start, end, fn)
 		return
 	}
 	*r.scans++
 	value := must((&storagev1.Execution{Tenant: "other", Template: &storagev1.Template{Queue: "q"}}).MarshalVT())
 	for i := range uint32(100_001) {
-		key := binary.BigEndian.AppendUint32(fsm.LeasedKey(0), i) // before the real leases
+		key := binary.BigEndian.AppendUint32(keys.Leased(0), i) // before the real leases
 		if bytes.Compare(key, start) >= 0 && !fn(key, value) {
 			return
 		}
@@ -139,7 +141,7 @@ func TestALargeBacklogDoesNotPreventChangesToJobs(t *testing.T) {
 				scans := map[string]int{}
 				for _, caller := range []string{"admin", "operator"} {
 					g := newGuardedScene(t)
-					g.b = newJobScene(t, fsm.MaxLevel).b
+					g.b = newJobScene(t, bound.MaxLevel).b
 					b := &crowdedBackend{fakeBackend: g.b}
 					g.handler = withHandlers(must(assembleOn(b, Options{Logger: testLogger(t), Authenticator: g})))
 					g.b.pass(1000)

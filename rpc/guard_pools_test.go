@@ -12,7 +12,6 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
-	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 )
@@ -120,10 +119,10 @@ func TestOneTenantCannotTakeEveryPauseRule(t *testing.T) {
 func TestOneIdentityGetsHalfOfTheOtherWaitingCalls(t *testing.T) {
 	g := newGuardedScene(t)
 	dead, pools := g.plantDead("acme", "mail", "a"), g.handler.guard.Pools
-	held := map[*capacity.Pool]int{}
+	held := map[*call.Pool]int{}
 	g.callers["second"] = g.callers["admin"]
 	for _, c := range []struct {
-		pool       *capacity.Pool
+		pool       *call.Pool
 		share      int
 		call, body string
 		refusal    int
@@ -150,13 +149,13 @@ func TestOneIdentityCannotTakeAllRequestMemory(t *testing.T) {
 	g.plant("acme", "mail", "a")
 	lease, memory := g.claimAs("admin", "mail", "")[0], g.handler.inflight
 	const job = `{"tenant":"acme","queue":"mail"}`
-	uploads := &capacity.Charge{Identity: "admin"}
-	memory.Resize(uploads, 192<<20-int64(len(job)), capacity.Ordinary)
+	uploads := &call.Charge{Identity: "admin"}
+	memory.Resize(uploads, 192<<20-int64(len(job)), call.TierOrdinary)
 	g.as("admin", "POST /v1/jobs", job, 200)
 	g.as("admin", "POST /v1/jobs", job+" ", 429)
 	g.as("producer", "POST /v1/jobs", job+" ", 200)
 	g.as("admin", "POST /v1/executions/"+lease.ExecutionID+"/heartbeat", fmt.Sprintf(`{"leaseToken":%q}`, lease.LeaseToken), 200)
-	memory.Resize(uploads, 0, capacity.Ordinary)
+	memory.Resize(uploads, 0, call.TierOrdinary)
 	if _, _, identities := memory.Usage(); identities > 0 {
 		t.Errorf("%d identities are still charged", identities)
 	}

@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // marker is planted in protected fields. It is valid base64, so it looks the same in bytes and in text.

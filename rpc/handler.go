@@ -3,9 +3,9 @@ package rpc
 import (
 	"net/http"
 
-	"github.com/carillon-scheduler/carillon/internal/api/failoverepoch"
+	"github.com/carillon-scheduler/carillon/internal/api/routing"
 	"github.com/carillon-scheduler/carillon/internal/base/spans"
-	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/transport"
 )
@@ -32,7 +32,7 @@ func NewHandler(opts Options) (*Handler, error) {
 type assembly struct {
 	services *services
 	guard    *guard.Guard
-	inflight *capacity.Budget
+	inflight *call.Budget
 	server   *transport.Server
 }
 
@@ -43,14 +43,14 @@ func assemble(opts Options) (*assembly, error) {
 	}
 	state := guard.State{Source: opts.Shards, PauseStore: opts.Pauses}
 	a := &assembly{
-		services: newServices(opts), inflight: &capacity.Budget{},
+		services: newServices(opts), inflight: &call.Budget{},
 		guard: guard.New(opts.Authenticator, opts.Limiter, opts.Audit, state, opts.Logger),
 	}
 	a.server, err = transport.NewServer(transport.Config{
 		Guard: a.guard, Memory: a.inflight, Logger: opts.Logger, Metrics: opts.Metrics, Tracer: spans.Tracer(opts.TracerProvider),
 		Ready: opts.Ready, Connected: opts.Connected, Leader: opts.Leader, LeadingStore: opts.LeadingStore,
-		Failover: func() failoverepoch.Epoch {
-			return failoverepoch.Epoch{ClusterID: opts.ClusterID, Number: opts.FailoverEpoch()}
+		Failover: func() routing.FailoverEpoch {
+			return routing.FailoverEpoch{ClusterID: opts.ClusterID, Number: opts.FailoverEpoch()}
 		},
 		RequireLevel: a.services.level.RequireLevel, MaxPayloadBytes: opts.MaxPayloadBytes,
 	}, a.services.methods())

@@ -16,14 +16,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
-	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 const oneJob = `{"schedule":{"delay":"1s"}}`
@@ -131,9 +131,9 @@ func (busy) Interrupt(time.Duration) bool { return false }
 
 // occupy fills the budget up to total bytes, and returns the function that undoes it.
 func occupy(s *testServer, total int64) (free func()) {
-	c := &capacity.Charge{Caller: busy{}}
-	s.inflight.Resize(c, total-s.memoryInUse(), capacity.SmallReport)
-	return func() { s.inflight.Resize(c, 0, capacity.Ordinary) }
+	c := &call.Charge{Caller: busy{}}
+	s.inflight.Resize(c, total-s.memoryInUse(), call.TierSmallReport)
+	return func() { s.inflight.Resize(c, 0, call.TierOrdinary) }
 }
 
 func TestHeartbeatsAndCompletionsHaveAReserve(t *testing.T) {
@@ -193,9 +193,9 @@ func TestOrdinaryCallsDisplaceOnlyCallersThatLag(t *testing.T) {
 		if w := postJSON(s, "/v1/jobs", oneJob); w.Code != 429 {
 			t.Errorf("at first: %d %s", w.Code, w.Body)
 		}
-		time.Sleep(capacity.ShedLag)
+		time.Sleep(call.ShedLag)
 		if w := postJSON(s, "/v1/jobs", oneJob); w.Code != 200 {
-			t.Errorf("after %v: %d %s", capacity.ShedLag, w.Code, w.Body)
+			t.Errorf("after %v: %d %s", call.ShedLag, w.Code, w.Body)
 		}
 		if calls.Wait(); stalled.Code != 429 {
 			t.Errorf("the displaced caller: %d %s", stalled.Code, stalled.Body)
@@ -324,7 +324,7 @@ func TestProposalsStopWhenTheCallerLeaves(t *testing.T) {
 			cancel()
 		}
 		return &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{}}}}
-	}, func(i int, _ fsm.Item, err error) { failed[i] = err })
+	}, func(i int, _ result.Item, err error) { failed[i] = err })
 	if proposed != propose.MaxProposalsPerShard || len(failed) != len(all) || failed[len(all)-1] != context.Canceled {
 		t.Errorf("%d chunks proposed, %d answered, the last with %v", proposed, len(failed), failed[len(all)-1])
 	}

@@ -9,11 +9,11 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // isolatingBackend isolates its node while a claim waits.
@@ -32,7 +32,7 @@ func TestAnIsolatedNodeServesOnlyCallsThatNeedNoQuorum(t *testing.T) {
 	connected, isolate := context.WithCancel(t.Context())
 	defer isolate()
 	a := newAPI(t, isolatingBackend{newFakeBackend(4), isolate}, Options{Connected: func() context.Context { return connected }})
-	c := testrpc.Client(a.client, a.url)
+	c := testnet.RPCClient(a.client, a.url)
 	jobs, workers := carillonv1connect.NewJobServiceClient(c), carillonv1connect.NewWorkerServiceClient(c)
 	ctx, lastCall := connect.NewClientContext(t.Context())
 	isMarked := func() bool { return lastCall.ResponseHeader().Get("Carillon-Isolated") == "true" }

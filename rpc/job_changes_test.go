@@ -15,10 +15,12 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/check"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 )
 
 // jobScene is a scene about the job "j". It checks the state machine's invariants after every step.
@@ -38,7 +40,7 @@ func newJobScene(t *testing.T, level uint32) jobScene {
 
 func (s jobScene) verify() {
 	s.t.Helper()
-	fsm.Check(s.b.shard(1).state, func(v fsm.Violation) { s.t.Error(v) })
+	check.Shard(s.b.shard(1).state, func(v check.Violation) { s.t.Error(v) })
 }
 
 func messageOf[M proto.Message](m M, text string) M {
@@ -131,7 +133,7 @@ func (s jobScene) wantWarning(got string, parts ...string) {
 }
 
 func TestADueOneShotCanBeChangedUntilItStarts(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	s.add(`{"queue": "typo", "startDeadline": "3600s"}`)
 	s.minutes(1)
 	payload := bytes.Repeat([]byte("x"), 3000)
@@ -155,7 +157,7 @@ func TestADueOneShotCanBeChangedUntilItStarts(t *testing.T) {
 }
 
 func TestAChangedOneShotStaysHeldUntilItIsResumed(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	s.add(`{"startDeadline": "3600s"}`)
 	s.minutes(1)
 	s.change(`{"state": "JOB_STATE_PAUSED"}`)
@@ -169,7 +171,7 @@ func TestAChangedOneShotStaysHeldUntilItIsResumed(t *testing.T) {
 }
 
 func TestPutChangesADueOneShotAndReportsAFinishedOne(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	s.define(`{"queue": "typo"}`)
 	s.minutes(1)
 	plan := must(s.PutJob(t.Context(), &carillonv1.PutJobRequest{Id: "j", Job: &carillonv1.JobSpec{}, ValidateOnly: true}))
@@ -190,7 +192,7 @@ const nightlyInBerlin = `{
 	"retry": {"maxAttempts": 3, "firstDelay": "30s", "maxDelay": "600s"}, "labels": {"a": "1", "app.io/b": "2"}}`
 
 func TestANestedMaskChangesOnlyWhatItNames(t *testing.T) {
-	for _, level := range []uint32{fsm.BaseLevel, fsm.MaxLevel} {
+	for _, level := range []uint32{bound.BaseLevel, bound.MaxLevel} {
 		s := newJobScene(t, level)
 		s.add(nightlyInBerlin)
 		want := s.job("j")
@@ -206,7 +208,7 @@ func TestANestedMaskChangesOnlyWhatItNames(t *testing.T) {
 }
 
 func TestANestedMaskKeepsTheAnchorAndRaisesADefaultMaxDelay(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	s.add(`{"schedule": {"every": {"interval": "60s", "anchor": "2020-01-01T00:00:07Z", "start": "2021-01-01T00:00:00Z"}}}`)
 	s.change(`{"schedule": {"every": {"interval": "120s"}}, "retry": {"firstDelay": "21600s"}}`, "schedule.every.interval", "retry.first_delay")
 	job := s.job("j")
@@ -216,7 +218,7 @@ func TestANestedMaskKeepsTheAnchorAndRaisesADefaultMaxDelay(t *testing.T) {
 }
 
 func TestANestedUpdateKeepsAConcurrentChange(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	s.add(nightlyInBerlin)
 	s.b.fail = func(_ uint32, cmd *storagev1.Command) error {
 		s.b.fail = nil
@@ -236,7 +238,7 @@ func TestANestedUpdateKeepsAConcurrentChange(t *testing.T) {
 }
 
 func TestARetryOfANestedUpdateGetsItsFirstResult(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	s.add(nightlyInBerlin)
 	try := func(zone string) (*carillonv1.UpdateJobResponse, error) {
 		req := updateOfJ(`{"schedule": {"cron": {"zone": "`+zone+`"}}}`, "schedule.cron.zone")
@@ -269,7 +271,7 @@ func TestMasksAcceptJSONNames(t *testing.T) {
 }
 
 func TestBadMasksAreExplained(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	s.add(nightlyInBerlin)
 	for _, path := range []string{"retry.colour", "retry.", "labels.", "lease.seconds", "priority.x", "", "schedule.cron.dialect"} {
 		wantViolation(t, s.tryChange(`{}`, path), "update_mask")
@@ -289,7 +291,7 @@ func minutely(fields string) string {
 }
 
 func TestUnstartedExecutionsFollowACorrectedQueue(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	s.add(minutely(`"queue": "typo", "overlap": "OVERLAP_SKIP", "startDeadline": "86400s"`))
 	s.minutes(3)
 	s.wantWarning(s.change(`{"queue": "default"}`))
@@ -311,16 +313,16 @@ func TestAtLevel3ExecutionsBeyondTheLimitStayBehindWithAWarning(t *testing.T) {
 	for extra, warning := range [][]string{nil, {"executions_not_moved", `queue "typo"`}} {
 		s := newJobScene(t, 3)
 		s.add(minutely(`"queue": "typo"`))
-		for s.job("j").Runs < uint64(fsm.MaxMovedExecutions+extra) {
+		for s.job("j").Runs < uint64(bound.MaxMovedExecutions+extra) {
 			s.minutes(1)
 		}
 		s.wantWarning(s.change(`{"queue": "default"}`), warning...)
-		s.wantLeases(fsm.MaxMovedExecutions)
+		s.wantLeases(bound.MaxMovedExecutions)
 	}
 }
 
 func TestTriggeringAPausedJobWarns(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	s.add(nightlyInBerlin)
 	s.wantWarning(s.step(s.tryTrigger))
 	s.change(`{"state": "JOB_STATE_PAUSED"}`)
@@ -337,7 +339,7 @@ func TestTriggeringAPausedJobWarns(t *testing.T) {
 }
 
 func TestAOneShotJobCannotBeTriggeredBeforeItHasRun(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	s.add(`{"schedule": {"delay": "3600s"}}`)
 	for _, state := range []string{"JOB_STATE_PAUSED", "JOB_STATE_ACTIVE"} {
 		s.change(`{"state": "` + state + `"}`)
@@ -353,17 +355,17 @@ func TestAOneShotJobCannotBeTriggeredBeforeItHasRun(t *testing.T) {
 }
 
 func TestATriggerOfAWaitingJobThatAnEarlierReleaseAcceptedGetsItsResult(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	s.add(`{"schedule": {"delay": "3600s"}}`)
 	earlier := &storagev1.TriggerJob{Tenant: limits.DefaultName, JobId: "j", Discriminator: "k"}
-	earlier.Hash = ident.HashOf("trigger", earlier)
+	earlier.Hash = propose.HashOf("trigger", earlier)
 	s.b.shard(1).apply(s.b.now, &storagev1.Command{TriggerJob: earlier})
 	must(s.TriggerJob(t.Context(), &carillonv1.TriggerJobRequest{Id: "j", IdempotencyKey: "k"}))
 	s.wantLeases(1)
 }
 
 func TestTheOverlapPolicyCoversTriggersInBothDirections(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	s.add(minutely(`"overlap": "OVERLAP_SKIP", "pauseAfterFailures": 1, "retry": {"maxAttempts": 1}`))
 	s.minutes(1)
 	scheduled := s.wantLeases(1)[0]
@@ -390,7 +392,7 @@ func TestTheOverlapPolicyWaitsForTheRunOfADeletedJob(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newJobScene(t, fsm.MaxLevel)
+			s := newJobScene(t, bound.MaxLevel)
 			s.add(minutely(`"priority": 1`))
 			s.minutes(1)
 			old := s.claimAll()
@@ -407,7 +409,7 @@ func TestTheOverlapPolicyWaitsForTheRunOfADeletedJob(t *testing.T) {
 }
 
 func TestANewOverlapPolicyAdoptsTriggersThatShareATime(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	s.add(`{"schedule": {"every": {"interval": "60s"}}}`)
 	s.step(s.tryTrigger)
 	s.step(s.tryTrigger)

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -29,8 +29,8 @@ func expectUpgradeAdvice(t *testing.T, call, option string, err error) {
 func TestTheAPIRefusesAnOptionBelowItsDeclaredLevel(t *testing.T) {
 	o := joboption.CleanupTimeout
 	defer func(level uint32) { o.Level = level }(o.Level)
-	o.Level = fsm.BaseLevel + 1
-	s, job := newJobScene(t, fsm.BaseLevel), &v1.JobSpec{CleanupTimeout: durationpb.New(time.Minute)}
+	o.Level = bound.BaseLevel + 1
+	s, job := newJobScene(t, bound.BaseLevel), &v1.JobSpec{CleanupTimeout: durationpb.New(time.Minute)}
 	s.create(&v1.JobSpec{Id: "plain", Schedule: in(time.Hour)})
 
 	_, err := s.CreateJob(t.Context(), &v1.CreateJobRequest{Job: job})

@@ -4,14 +4,14 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 func TestAJobThatStartsPausedRunsOnlyAfterItIsResumed(t *testing.T) {
 	const spec = `{"startPaused": true}`
 	for _, create := range []func(jobScene){func(s jobScene) { s.add(spec) }, func(s jobScene) { s.define(spec) }} {
-		s := newJobScene(t, fsm.MaxLevel)
+		s := newJobScene(t, bound.MaxLevel)
 		create(s)
 		s.minutes(1)
 		s.wantLeases(0)

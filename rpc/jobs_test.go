@@ -13,13 +13,13 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // I3: the same key with another id is another operation; with another body a conflict; a retried update whose version
@@ -163,7 +163,7 @@ func TestCallersWithoutAVersionHaveNoConflict(t *testing.T) {
 	tries := 0
 	s.b.fail = func(uint32, *storagev1.Command) error {
 		tries++
-		return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.Aborted, Message: "the job is at version 7", Version: 7}}
+		return &shard.Refused{Refusal: &result.Refusal{Code: result.Aborted, Message: "the job is at version 7", Version: 7}}
 	}
 	req := &carillonv1.UpdateJobRequest{Id: "j", Job: &carillonv1.JobPatch{Payload: []byte("x")}}
 	_, err := s.UpdateJob(t.Context(), req)

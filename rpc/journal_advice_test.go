@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -38,7 +38,7 @@ func (s jobScene) warningsOfSignal(name, payload string) string {
 }
 
 func TestTheAdviceForAFailedChildIsToRequeueBoth(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	parent := s.suspendAt("j", `"child":{}`)
 	child := s.failNextLease()
 	s.failNextLease()
@@ -49,7 +49,7 @@ func TestTheAdviceForAFailedChildIsToRequeueBoth(t *testing.T) {
 }
 
 func TestTheAdviceForAChildThatWasRequeuedWhileItsParentRanIsAPlainRequeue(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	parent := s.suspendAt("j", `"child":{}`)
 	child := s.failNextLease()
 	lease := s.wantLeases(1)[0]
@@ -59,7 +59,7 @@ func TestTheAdviceForAChildThatWasRequeuedWhileItsParentRanIsAPlainRequeue(t *te
 }
 
 func TestRequeueingAChildEndsTheWaitOfItsLingeringParent(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	parent := s.claimOne(&carillonv1.JobSpec{Id: "j"})
 	s.recordEntries(parent, `"name":"ship","child":{}`, `"name":"paid","wait":{"signals":["paid"]}`)
 	s.warningsOfRequeue(s.failNextLease().ExecutionId)
@@ -73,7 +73,7 @@ func TestRequeueingAChildEndsTheWaitOfItsLingeringParent(t *testing.T) {
 }
 
 func TestAWorkerNamesTheChildrenThatLostARace(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	parent := s.claimOne(&carillonv1.JobSpec{Id: "j"})
 	s.recordEntries(parent, `"name":"slow","child":{}`, `"name":"mail","child":{"payloadText":"mail"}`)
 	must(s.finish(parent, &carillonv1.Succeeded{LostChildren: []uint32{1}}))
@@ -82,7 +82,7 @@ func TestAWorkerNamesTheChildrenThatLostARace(t *testing.T) {
 }
 
 func TestTheAdviceForACompensatedChildDoesNotRunItTwice(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	parent := s.suspendAt("j", `"child":{}`)
 	child := s.failNextLease()
 	lease := s.wantLeases(1)[0]
@@ -106,7 +106,7 @@ func TestTheAdviceForACompensatedChildDoesNotRunItTwice(t *testing.T) {
 
 func TestTheAdviceForCancelledChildrenIsBounded(t *testing.T) {
 	for n, want := range map[int]string{2: "requeue --forget 'c 0' --forget 'c 1' ", 11: `requeued the child "c 10". <carillon executions journal`} {
-		s := newJobScene(t, fsm.MaxLevel)
+		s := newJobScene(t, bound.MaxLevel)
 		parent := s.claimOne(&carillonv1.JobSpec{Id: "j"})
 		s.recordEntries(parent, numberedTexts(`"name":"c %d","child":{}`, n)...)
 		s.b.pass(1)
@@ -122,7 +122,7 @@ func TestTheAdviceForCancelledChildrenIsBounded(t *testing.T) {
 
 func TestASignalThatIsNotJSONGetsAWarningWhoseRepairWorks(t *testing.T) {
 	const wait = `"wait":{"signals":["approved"]}`
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	id := s.suspendAt("j", wait)
 	s.wantWarning(s.warningsOfSignal("approved", "yes"), "signal_not_json", "--forget")
 	lease := s.wantLeases(1)[0]
@@ -134,7 +134,7 @@ func TestASignalThatIsNotJSONGetsAWarningWhoseRepairWorks(t *testing.T) {
 
 func TestAMisspeltSignalIsPointedOut(t *testing.T) {
 	const wait = `"wait":{"signals":["approved"]}`
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	s.suspendAt("j", wait)
 	s.wantWarning(s.warningsOfSignal("aproved", ""), "signal_not_awaited", "approved")
 	s.wantWarning(s.warningsOfSignal("approved", ""))

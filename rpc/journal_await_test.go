@@ -13,13 +13,13 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/journalwatch"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 func awaitRequest(lease *carillonv1.Lease, wait time.Duration, names ...string) *carillonv1.AwaitJournalRequest {
@@ -44,7 +44,7 @@ func outcomesOf(entries []*carillonv1.JournalEntry) string {
 }
 
 func TestAwaitJournalFinishesEntriesInTheOrderOfTheirEvents(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	lease := s.claimOne(&carillonv1.JobSpec{})
 	recorded := s.recordEntries(lease,
 		`"name":"late","wait":{"signals":["b"]}`, `"name":"timer","sleep":{"duration":"2s"}`, `"name":"early","wait":{"signals":["a"]}`,
@@ -172,7 +172,7 @@ func TestAwaitJournalNoticesAChangeWhoseReportWasLost(t *testing.T) {
 
 func TestAwaitJournalReturnsLargeValuesInOrderOverSeveralCalls(t *testing.T) {
 	const n = 15
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	lease := s.claimOne(&carillonv1.JobSpec{})
 	names := numberedTexts("%d", n)
 	s.recordEntries(lease, numberedTexts(`"name":"%[1]d","wait":{"signals":["%[1]d"]}`, n)...)
@@ -210,7 +210,7 @@ func TestAwaitJournalFinishesMoreSleepsThanOneCommandCan(t *testing.T) {
 }
 
 func TestAwaitJournalNamesWhatIsWrong(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	lease := s.claimOne(&carillonv1.JobSpec{})
 	s.recordEntries(lease, `"name":"x","wait":{"signals":["go"]}`)
 	for _, names := range [][]string{nil, {""}, {"x", "typo"}, numberedTexts("%d", limits.MaxAwaitedNames+1)} {
@@ -230,14 +230,14 @@ func TestAwaitJournalNamesWhatIsWrong(t *testing.T) {
 }
 
 func TestAwaitJournalIsALongPoll(t *testing.T) {
-	s, pools := newScene(t, 1), capacity.NewPools()
+	s, pools := newScene(t, 1), call.NewPools()
 	lease := s.claimOne(&carillonv1.JobSpec{})
 	s.recordEntries(lease, `"name":"x","run":{}`)
 	if pools.ForWait(awaitRequest(lease, time.Second, "x")) != &pools.Results || pools.ForWait(awaitRequest(lease, 0, "x")) != nil {
 		t.Error("the call must take a slot if and only if it waits")
 	}
 	var stop func()
-	for range journalwatch.MaxWaiters {
+	for range backend.MaxJournalWaiters {
 		_, stop, _ = s.b.journals.Watch(nil)
 	}
 	if _, err := s.awaitEntries(lease, time.Second, "x"); !errors.As(err, new(*shard.Overloaded)) {

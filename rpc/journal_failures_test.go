@@ -9,7 +9,7 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
@@ -31,7 +31,7 @@ func (s *scene) requeueAndClaim(lease *carillonv1.Lease) *carillonv1.Lease {
 
 func TestAFailedFunctionIsRetriedUnderItsPolicy(t *testing.T) {
 	const policy = `"policy":{"maxAttempts":6,"initialBackoff":"2s","maxBackoff":"5s"}`
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	lease := s.claimOne(&carillonv1.JobSpec{})
 	for i, c := range []struct {
 		fields string
@@ -53,7 +53,7 @@ func TestAFailedFunctionIsRetriedUnderItsPolicy(t *testing.T) {
 			t.Fatalf("the deadline has finished the entry: %v", res)
 		}
 	}
-	if lease.Level != fsm.SafeDefaultsLevel || lease.Attempt != 5 || lease.UncountedAttempts != 4 || lease.ReceivedOrder == nil {
+	if lease.Level != bound.SafeDefaultsLevel || lease.Attempt != 5 || lease.UncountedAttempts != 4 || lease.ReceivedOrder == nil {
 		t.Errorf("the lease is %v", lease)
 	}
 	res := must(s.finish(lease, &carillonv1.Snoozed{Awaits: []string{"ship"}}))
@@ -74,7 +74,7 @@ func TestAFunctionThatHasFailedStaysFailed(t *testing.T) {
 		{failure(1, `"policy":{}`), failure(2, `"policy":{}`), failure(3, `"policy":{},"errorType":"Timeout","timedOut":true`)},
 		{failure(1, `"policy":{},"errorType":"Timeout","timedOut":true,"nonRetryable":true`)},
 	} {
-		s := newJobScene(t, fsm.MaxLevel)
+		s := newJobScene(t, bound.MaxLevel)
 		results := s.recordEntries(s.claimOne(&carillonv1.JobSpec{}), append(calls, `"name":"ship","run":{}`)...)
 		last := results[len(calls)]
 		e, p := last.Entry, last.Entry.Policy
@@ -89,7 +89,7 @@ func TestAFunctionThatHasFailedStaysFailed(t *testing.T) {
 }
 
 func TestTheLimitsOfAFailure(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	lease := s.claimOne(&carillonv1.JobSpec{})
 	for _, c := range [][2]string{
 		{"failure.attempt", failure(0, `"policy":{}`)},
@@ -165,7 +165,7 @@ func TestARequeueForgetsOnlyTheFailureThatEndedTheJob(t *testing.T) {
 			}
 		}, "charge:1 ship:2 refund:3"},
 	} {
-		s := newJobScene(t, fsm.MaxLevel)
+		s := newJobScene(t, bound.MaxLevel)
 		lease := s.claimOne(&carillonv1.JobSpec{})
 		s.recordEntries(lease, `"name":"charge","run":{}`, failure(1, fails))
 		c.end(s.scene, lease)
@@ -177,7 +177,7 @@ func TestARequeueForgetsOnlyTheFailureThatEndedTheJob(t *testing.T) {
 
 func TestAJournalWithAFailureWaitsForAWorkerThatUnderstandsIt(t *testing.T) {
 	for _, policy := range []string{`"policy":{}`, `"policy":{"maxAttempts":1}`} {
-		s := newJobScene(t, fsm.MaxLevel)
+		s := newJobScene(t, bound.MaxLevel)
 		lease := s.claimOne(&carillonv1.JobSpec{Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
 		s.recordEntries(lease, failure(1, policy))
 		for range 10 {
@@ -201,7 +201,7 @@ func TestAnInterruptionIsRecordedOnceAndItsMistakesAreNamed(t *testing.T) {
 	naming := func(n int) string {
 		return `"interruption":{"names":["` + strings.Join(numberedTexts("%0128d", n), `","`) + `"]}`
 	}
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	lease := s.claimOne(&carillonv1.JobSpec{CleanupTimeout: durationpb.New(time.Hour)})
 	shows(t, s.recordEntries(lease, naming(1))[0].Error.GetMessage(), "the journal has no cancellation")
 	must(s.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: lease.ExecutionId}))

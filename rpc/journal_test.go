@@ -14,12 +14,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // journalItems returns a RecordJournal request in JSON. Each entry has the remaining fields of one item.
@@ -70,7 +71,7 @@ func TestAHandlerWaitsForASignalOverRESTAndGRPC(t *testing.T) {
 	a.want(a.do("POST", path+"/signal", `{"name":"approved","payloadText":"[true]"}`), 200, first.ExecutionId, fmt.Sprint(receipt["createTime"]))
 	a.want(a.do("POST", path+"/signal", `{"name":"approved"}`), 409, "payload")
 
-	second, grpc := s.claimAll()[0], carillonv1connect.NewJournalServiceClient(testrpc.Client(a.client, a.url, connecthttp.WithGRPC()))
+	second, grpc := s.claimAll()[0], carillonv1connect.NewJournalServiceClient(testnet.RPCClient(a.client, a.url, connecthttp.WithGRPC()))
 	loaded := must(grpc.LoadJournal(t.Context(), &carillonv1.LoadJournalRequest{Id: second.ExecutionId, LeaseToken: second.LeaseToken}))
 	if entries := loaded.Entries; first.HasJournal || !second.HasJournal || len(entries) != 2 || string(entries[0].Result) != `{"n":1}` {
 		t.Errorf("the lease %v has the journal %v", second, entries)
@@ -82,7 +83,7 @@ func TestAHandlerWaitsForASignalOverRESTAndGRPC(t *testing.T) {
 }
 
 func TestAnInvalidJournalItemFailsAloneAndNamesItsField(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	lease := s.claimOne(&carillonv1.JobSpec{})
 	for _, c := range [][2]string{
 		{"name", `"run":{}`},
@@ -150,7 +151,7 @@ func TestResponsesWithLargeJournalValuesStayWithinTheLimitOfGRPC(t *testing.T) {
 func TestWaitsAndSuspensionsAreSplitByTheRowsThatTheyRead(t *testing.T) {
 	s := newScene(t, 1)
 	s.b.fail = func(_ uint32, cmd *storagev1.Command) error {
-		if fsm.CommandRows(cmd) == fsm.MaxBatch {
+		if fsm.CommandRows(cmd) == bound.MaxBatch {
 			t.Error("a command has too many rows")
 		}
 		return nil
@@ -173,7 +174,7 @@ func TestWaitsAndSuspensionsAreSplitByTheRowsThatTheyRead(t *testing.T) {
 }
 
 func TestAChildIsNotShedButNeedsQuota(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	parent := s.claimOne(&carillonv1.JobSpec{Tenant: "acme"})
 	s.b.strained = map[string]uint32{"default": 10}
 	s.recordEntries(parent, `"name":"a","child":{}`)
@@ -192,7 +193,7 @@ func TestAChildIsNotShedButNeedsQuota(t *testing.T) {
 }
 
 func TestAnEarlySignalFollowsItsJob(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	a := newAPI(t, s.b, Options{})
 	s.create(&carillonv1.JobSpec{Id: "a", Schedule: in(time.Hour)})
 	path := fmt.Sprint("/v1/executions/", a.json(a.do("POST", "/v1/jobs/a/signal", `{"name":"waiting"}`))["executionId"])
@@ -219,7 +220,7 @@ func TestAnEarlySignalFollowsItsJob(t *testing.T) {
 }
 
 func TestADeadLetterTakesSignalsAndForgetsEntries(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	lease := s.claimOne(&carillonv1.JobSpec{Id: "a"})
 	s.recordEntries(lease, `"name":"x","run":{}`, `"name":"y","run":{}`)
 	must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
@@ -238,7 +239,7 @@ func TestADeadLetterTakesSignalsAndForgetsEntries(t *testing.T) {
 }
 
 func TestASuspensionIsExplained(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	for _, c := range []struct{ job, entry, reason, message, command string }{
 		{"a", `"sleep":{"duration":"3600s"}`, "SLEEPING", `sleeping at "x" until 2026-01-01T01:00:00Z`, "executions journal default~a~"},
 		{"b", `"wait":{"signals":["it's ok"]}`, "SIGNAL", `the signal "it's ok".`, `jobs signal --tenant default b 'it'\''s ok'`},
@@ -254,7 +255,7 @@ func TestASuspensionIsExplained(t *testing.T) {
 }
 
 func TestSuspendedExecutionsAreCountedAndListedApartFromRetries(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	a, suspended := newAPI(t, s.b, Options{}), s.suspendAt("a", `"wait":{"signals":["go"]}`)
 	failed := s.claimOne(&carillonv1.JobSpec{})
 	must(s.finish(failed, &carillonv1.Failed{}))

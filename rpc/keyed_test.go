@@ -13,13 +13,15 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 const (
@@ -33,7 +35,7 @@ func newKeyScene(t *testing.T, shards int) *scene {
 	s := newScene(t, shards)
 	t.Cleanup(func() {
 		for _, sh := range s.b.shards {
-			fsm.Check(sh.state, func(v fsm.Violation) { t.Errorf("shard %d: %v", sh.id, v) })
+			check.Shard(sh.state, func(v check.Violation) { t.Errorf("shard %d: %v", sh.id, v) })
 		}
 	})
 	return s
@@ -240,7 +242,7 @@ func TestKeysAreScopedByTenantQueueAndKind(t *testing.T) {
 
 func TestItemsOfABatchWithOneKeyAreAppliedInOrder(t *testing.T) {
 	s := newKeyScene(t, 2)
-	const n = 3*fsm.MaxKeyedBatch + 1
+	const n = 3*bound.MaxKeyedBatch + 1
 	req := &carillonv1.BatchCreateJobsRequest{RequestId: "r"}
 	for i := range n {
 		req.Items = append(req.Items,
@@ -280,11 +282,11 @@ func TestTheLastDebounceOfABatchWinsWhenCommandsAreReordered(t *testing.T) {
 	s := newKeyScene(t, 1)
 	s.jobHandlers.Shards.Proposer = reversingProposer{s.b}
 	req := &carillonv1.BatchCreateJobsRequest{}
-	for i := range fsm.MaxKeyedBatch + 1 {
+	for i := range bound.MaxKeyedBatch + 1 {
 		req.Items = append(req.Items, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{DebounceKey: "d", Payload: fmt.Append(nil, i)}})
 	}
 	must(s.BatchCreateJobs(t.Context(), req))
-	if got := s.startDueKeyed().Payload; string(got) != fmt.Sprint(fsm.MaxKeyedBatch) {
+	if got := s.startDueKeyed().Payload; string(got) != fmt.Sprint(bound.MaxKeyedBatch) {
 		t.Errorf("item %s won", got)
 	}
 }
@@ -349,12 +351,12 @@ func TestTagIDPutsAFairnessKeysJobsInOneShard(t *testing.T) {
 		}
 	}
 	for _, key := range []string{"c1", "Müller & Söhne", "a}b", chars(128)} {
-		slots := map[uint16]bool{fsm.Slot(limits.DefaultName, s.create(&carillonv1.JobSpec{UniqueKey: key}).Id): true}
+		slots := map[uint16]bool{keys.Slot(limits.DefaultName, s.create(&carillonv1.JobSpec{UniqueKey: key}).Id): true}
 		for _, req := range []*carillonv1.CreateJobRequest{
 			{Job: &carillonv1.JobSpec{}}, {Job: &carillonv1.JobSpec{}, IdempotencyKey: "k"}, {Job: &carillonv1.JobSpec{Id: "{other}a"}},
 		} {
 			req.Job.FairnessKey, req.Job.TagId = key, true
-			slots[fsm.Slot(limits.DefaultName, s.job(must(s.CreateJob(t.Context(), req)).Id).Id)] = true
+			slots[keys.Slot(limits.DefaultName, s.job(must(s.CreateJob(t.Context(), req)).Id).Id)] = true
 		}
 		if len(slots) != 1 {
 			t.Errorf("the jobs of key %q are in %d slots", key, len(slots))

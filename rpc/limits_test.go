@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
@@ -578,7 +578,7 @@ func limitEdges() map[string][]edge {
 		},
 		"staleness": {stalenessEdge(time.Millisecond, 0), stalenessEdge(24*time.Hour, 24*time.Hour+time.Millisecond)},
 		"backfill": {
-			backfillEdge(fsm.MaxBackfill, carillonv1.Overlap_OVERLAP_ALLOW), backfillEdge(fsm.MaxBackfillInTurn, carillonv1.Overlap_OVERLAP_QUEUE_ALL),
+			backfillEdge(bound.MaxBackfill, carillonv1.Overlap_OVERLAP_ALLOW), backfillEdge(bound.MaxBackfillInTurn, carillonv1.Overlap_OVERLAP_QUEUE_ALL),
 		},
 		"page_size": {
 			callEdge("page_size", (*testServer).ListJobs, &carillonv1.ListJobsRequest{PageSize: 1000}, &carillonv1.ListJobsRequest{PageSize: 1001}),

@@ -14,15 +14,15 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/cron/schedule"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/activity"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
-	"github.com/carillon-scheduler/carillon/schedule"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 const (
@@ -40,7 +40,7 @@ func (s *scene) exactLoad(req *carillonv1.GetUpcomingLoadRequest) *carillonv1.Ge
 	s.t.Helper()
 	for range 1000 {
 		if res := must(s.services.activity.GetUpcomingLoad(s.t.Context(), req)); res.Accuracy == loadExact {
-			s.services.activity.Counter = query.NewLoadCounter(s.b, schedule.Builtin(), query.DefaultLoadBudget)
+			s.services.activity.Counter = reads.NewLoadCounter(s.b, schedule.Builtin(), reads.DefaultLoadBudget)
 			return res
 		}
 	}
@@ -92,8 +92,8 @@ func TestUpcomingLoadHasEveryOccurrenceInItsMinute(t *testing.T) {
 			id := fmt.Sprintf("job-%d-%d", i, k)
 			when.Spread = durationpb.New(spread)
 			s.create(&carillonv1.JobSpec{Id: id, Schedule: when})
-			if err := s.b.View(t.Context(), s.b.ShardOf(limits.DefaultName, id), false, func(r fsm.Reader) error {
-				stored, runs := fsm.ReadJob(r, limits.DefaultName, id).Schedule, uint64(0)
+			if err := s.b.View(t.Context(), s.b.ShardOf(limits.DefaultName, id), false, func(r rows.Reader) error {
+				stored, runs := rows.ReadJob(r, limits.DefaultName, id).Schedule, uint64(0)
 				for nominal := range timetable.Of(schedule.Builtin(), stored, nowMS).All(nowMS) {
 					if runs++; nominal+stored.OffsetMs >= endMS || runs == timetable.MaxRuns(stored)+1 && runs > 1 {
 						break
@@ -194,14 +194,14 @@ type rowCounter struct {
 	rows atomic.Int64
 }
 
-func (c *rowCounter) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
-	return c.Source.View(ctx, shard, stale, func(r fsm.Reader) error {
+func (c *rowCounter) View(ctx context.Context, shard uint32, stale bool, fn func(rows.Reader) error) error {
+	return c.Source.View(ctx, shard, stale, func(r rows.Reader) error {
 		return fn(countedRows{r, &c.rows})
 	})
 }
 
 type countedRows struct {
-	fsm.Reader
+	rows.Reader
 	rows *atomic.Int64
 }
 
@@ -209,8 +209,8 @@ func (c countedRows) Scan(start, end []byte, fn func(key, value []byte) bool) {
 	c.Reader.Scan(start, end, func(key, value []byte) bool { c.rows.Add(1); return fn(key, value) })
 }
 
-func slowLoadCounter(shards shard.Source, rows int) *query.LoadCounter {
-	return query.NewLoadCounter(shards, schedule.Builtin(), query.LoadBudget{Probe: 200, MinProbe: 1, Step: 100, Rows: rows, Duration: time.Hour})
+func slowLoadCounter(shards shard.Source, rows int) *reads.LoadCounter {
+	return reads.NewLoadCounter(shards, schedule.Builtin(), reads.LoadBudget{Probe: 200, MinProbe: 1, Step: 100, Rows: rows, Duration: time.Hour})
 }
 
 func TestALargeLoadIsCountedOverSeveralBoundedCalls(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -51,7 +51,7 @@ func (s *scene) wantLogs(req *carillonv1.GetExecutionLogsRequest, want string) *
 
 func TestLogsAreSelectedByAttemptTailAndCursor(t *testing.T) {
 	type request = carillonv1.GetExecutionLogsRequest
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	first := s.claimOne(&carillonv1.JobSpec{})
 	id := first.ExecutionId
 	if res := s.wantLogs(&request{Id: id, Attempt: 1}, ""); res.Finished || s.execution(id).HasLogs {
@@ -84,7 +84,7 @@ func TestLogsAreSelectedByAttemptTailAndCursor(t *testing.T) {
 }
 
 func TestOversizedLogsAreCutToTheirLimits(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	lease := s.claimOne(&carillonv1.JobSpec{})
 	var lines []*carillonv1.LogLine
 	for n := range uint64(1000) {
@@ -110,7 +110,7 @@ func TestLinesThatCannotBeStoredAreDroppedWithAWarning(t *testing.T) {
 		{"", numberedLines(2, 2), "misnumbered", "increase"},
 		{"the disk is full", numberedLines(1), "storage_full", "the disk is full"},
 	} {
-		s, counted := newJobScene(t, fsm.MaxLevel), ""
+		s, counted := newJobScene(t, bound.MaxLevel), ""
 		s.services.workers.Logs.StorageFull = func(uint32, string) string { return c.full }
 		s.services.workers.Logs.Count = func(outcome string, _ int) { counted = outcome }
 		lease := s.claimOne(&carillonv1.JobSpec{})

@@ -6,11 +6,11 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // Leaderships are named once each; what cannot be meant is refused before the node is asked.
@@ -57,7 +57,7 @@ func TestChangesOfNodes(t *testing.T) {
 	}
 	_, err := s.DrainNode(t.Context(), &carillonv1.DrainNodeRequest{})
 	wantCode(t, err, connect.CodeInvalidArgument)
-	s.b.fakeOperator.fail = &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.FailedPrecondition, Message: "it lives"}}
+	s.b.fakeOperator.fail = &shard.Refused{Refusal: &result.Refusal{Code: result.FailedPrecondition, Message: "it lives"}}
 	_, err = s.RemoveNode(t.Context(), &carillonv1.RemoveNodeRequest{Node: "n2"})
 	wantCode(t, err, connect.CodeFailedPrecondition)
 }

@@ -10,17 +10,15 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/carillon-scheduler/carillon/cron/schedule"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/api/leaderhint"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/server/journalwatch"
-	"github.com/carillon-scheduler/carillon/internal/server/roster"
-	"github.com/carillon-scheduler/carillon/internal/server/throughput"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
+	"github.com/carillon-scheduler/carillon/internal/api/routing"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
-	"github.com/carillon-scheduler/carillon/schedule"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
+	"github.com/carillon-scheduler/carillon/shard/eventlog"
+	"github.com/carillon-scheduler/carillon/shard/throughput"
 )
 
 // Metrics records finished calls. Implementations must be safe for concurrent use and must not block.
@@ -76,13 +74,13 @@ type Options struct {
 	// Calendar evaluates cron schedules.
 	Calendar *schedule.Calendar
 	// Workers records the workers that call this node.
-	Workers *roster.Table
+	Workers *backend.Roster
 	// Journals wakes the calls that wait for a journal.
-	Journals *journalwatch.Watcher
+	Journals *backend.JournalWatcher
 	// Growth wakes the calls that wait for a result.
 	Growth *eventlog.Growth
 	// ClusterWorkers returns the workers of every node.
-	ClusterWorkers func(context.Context) []roster.Report
+	ClusterWorkers func(context.Context) []backend.RosterReport
 	// Throughput returns every node's report of recent activity.
 	Throughput func(context.Context, *throughput.Query) []throughput.Report
 	// Stopping is closed when the node begins to shut down, which ends the calls that wait for a result. It may be nil.
@@ -102,7 +100,7 @@ type Options struct {
 	// Calls that need a quorum then fail at once. It is nil for a single node.
 	Connected func() context.Context
 	// Leader says which node leads most shards, so that clients can move there. It must be cheap, and is nil for a single node.
-	Leader func() leaderhint.Hint
+	Leader func() routing.LeaderHint
 	// LeadingStore returns this node's store if it leads a shard, and otherwise "". It must be cheap, and is nil for a single node.
 	LeadingStore func() string
 	// ClusterID identifies the cluster in event cursors, so that the cursor of another cluster is rejected.
@@ -155,7 +153,7 @@ func (opts Options) withDefaults() (Options, error) {
 		opts.LeadingStore = func() string { return "" }
 	}
 	if opts.Leader == nil {
-		opts.Leader = func() leaderhint.Hint { return "" }
+		opts.Leader = func() routing.LeaderHint { return "" }
 	}
 	if opts.FailoverEpoch == nil {
 		opts.FailoverEpoch = func() uint64 { return 0 }

@@ -5,14 +5,12 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/server/journalwatch"
-	"github.com/carillon-scheduler/carillon/internal/server/roster"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/cron/schedule"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/schedule"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
+	"github.com/carillon-scheduler/carillon/shard/eventlog"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // testBackend has the parts of a node that a fakeBackend provides. A test wraps one to change some of its methods.
@@ -43,13 +41,15 @@ func optionsOn(b testBackend, opts Options) Options {
 	opts.Queues, opts.Tenants, opts.Pauses, opts.Status, opts.Operator, opts.Verifier = b, b, b, b, b, b
 	opts.Splitter, opts.Regions, opts.Calendar = noSplits{}, noRegions{}, schedule.Builtin()
 	opts.Growth = cmp.Or(opts.Growth, &eventlog.Growth{})
-	opts.Journals = cmp.Or(opts.Journals, &journalwatch.Watcher{})
-	opts.Workers = &roster.Table{}
-	opts.ClusterWorkers = func(context.Context) []roster.Report { return []roster.Report{opts.Workers.Report(b.NowMS())} }
+	opts.Journals = cmp.Or(opts.Journals, &backend.JournalWatcher{})
+	opts.Workers = &backend.Roster{}
+	opts.ClusterWorkers = func(context.Context) []backend.RosterReport {
+		return []backend.RosterReport{opts.Workers.Report(b.NowMS())}
+	}
 	opts.CountLogLines = func(string, int) {}
 	opts.HasKeyLimits = func(queue string) bool {
 		settings, _ := b.Queue(context.Background(), queue)
-		return query.LimitsKeysPerShard(settings)
+		return reads.LimitsKeysPerShard(settings)
 	}
 	if opts.StorageFull == nil {
 		opts.StorageFull = func(uint32, string) string { return "" }

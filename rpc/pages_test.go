@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
@@ -139,7 +139,7 @@ func (busyCaller) Interrupt(time.Duration) bool { return false }
 func TestAWaitForAJournalLeavesTheReserveToHeartbeats(t *testing.T) {
 	s := newScene(t, 1)
 	lease := s.claimOne(&carillonv1.JobSpec{})
-	s.inflight.Resize(&capacity.Charge{Caller: busyCaller{}}, limits.MaxInflightBytes, capacity.Ordinary)
+	s.inflight.Resize(&call.Charge{Caller: busyCaller{}}, limits.MaxInflightBytes, call.TierOrdinary)
 	for req, want := range map[proto.Message]int{
 		&carillonv1.AwaitJournalRequest{Id: lease.ExecutionId, LeaseToken: lease.LeaseToken, Names: []string{"x"}}: 429,
 		&carillonv1.HeartbeatExecutionRequest{Id: lease.ExecutionId, LeaseToken: lease.LeaseToken}:                 200,

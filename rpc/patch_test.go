@@ -8,12 +8,12 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 func TestAPatchKeepsWhatItDoesNotName(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	s.add(`{"schedule": {"cron": {"lines": ["0 2 * * *"], "zone": "Europe/Berlin", "maxRuns": 9, "exclude": {"weekdays": "SUN"}},
 		"spread": "60s"}, "retry": {"maxAttempts": 1}, "labels": {"a": "1"}, "headers": {"h": "1"}}`)
 	s.wantWarning(s.change(`{"schedule": {"cron": {"lines": ["0 3 * * *"], "exclude": {"dates": ["2031-01-01"]}}},
@@ -68,7 +68,7 @@ func TestAPatchOfAQueueOrTenantKeepsWhatItDoesNotName(t *testing.T) {
 
 // Versions up to 0.5.0 hashed a patch without a mask as one that replaces its whole fields.
 func TestAPatchThatAnEarlierReleaseAppliedGetsItsResult(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	s.add(nightlyInBerlin)
 	try := func(line string, mask ...string) (*carillonv1.UpdateJobResponse, error) {
 		req := updateOfJ(`{"schedule": {"cron": {"lines": ["`+line+`"]}}}`, mask...)

@@ -12,7 +12,9 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -188,7 +190,7 @@ func TestAnInterruptedCountFails(t *testing.T) {
 
 // scanCounter counts the rows of each kind that scans return.
 type scanCounter struct {
-	fsm.Reader
+	rows.Reader
 	rows map[byte]int
 }
 
@@ -206,18 +208,18 @@ func TestCountingRetriesReadsNoOtherTimersAndKeepsItsLimits(t *testing.T) {
 		s.finishAll(s.startInQueue(queue, queue, 1), failForAnHour)
 	}
 	r := scanCounter{s.b.shard(1).state, map[byte]int{}}
-	for limits, want := range map[fsm.CountLimits][]string{
+	for limits, want := range map[query.CountLimits][]string{
 		{Executions: 3, Bytes: 1 << 20, Queues: 3}: {"a", "b", "c"},
 		{Executions: 2, Bytes: 1 << 20, Queues: 3}: {"a", "b"},
 		{Executions: 3, Bytes: 1 << 20, Queues: 2}: {"a", "b"},
 		{Executions: 3, Bytes: 1, Queues: 3}:       {"a"},
 	} {
-		got := fsm.CountByQueue(r, fsm.ReadMeta(r), fsm.CountedRetrying, limits)
+		got := query.CountByQueue(r, rows.ReadMeta(r), query.CountedRetrying, limits)
 		if !slices.Equal(slices.Sorted(maps.Keys(got.ByQueue)), want) || got.More != (len(want) < 3) {
 			t.Errorf("%+v: got %+v", limits, got)
 		}
 	}
-	if n := r.rows[fsm.KindTimer]; n != 0 {
+	if n := r.rows[keys.KindTimer]; n != 0 {
 		t.Errorf("%d timers were scanned", n)
 	}
 }

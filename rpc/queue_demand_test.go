@@ -9,9 +9,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // addDue creates n copies of a job in queue q, whose ids begin with that of spec, and fires them.
@@ -38,7 +38,7 @@ func (s *scene) expectDemand(running, startable uint32, incomplete bool) {
 		s.t.Errorf("got %v, want %v", got, want)
 	}
 	metric := 0
-	if d := must(query.CountDemand(s.t.Context(), s.b, "", s.b.NowMS())).ByQueue["q"]; d != nil {
+	if d := must(reads.CountDemand(s.t.Context(), s.b, "", s.b.NowMS())).ByQueue["q"]; d != nil {
 		metric = d.Running + d.Startable()
 	}
 	if metric != int(want.GetDemand()) {

@@ -12,18 +12,18 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/cron/schedule"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
-	"github.com/carillon-scheduler/carillon/rpc/internal/service/reconciliation"
-	"github.com/carillon-scheduler/carillon/schedule"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/schedules"
 )
 
 // maxReconcileWork is the limit of package query.
 const maxReconcileWork = 50_000
 
 func (s *scene) reconcile(req *carillonv1.ReconcileRequest) (*carillonv1.ReconcileResponse, error) {
-	return (&reconciliation.Service{Shards: s.b, Clock: s.b, Calendar: schedule.Builtin()}).Reconcile(s.t.Context(), req)
+	return (&schedules.Reconciliation{Shards: s.b, Clock: s.b, Calendar: schedule.Builtin()}).Reconcile(s.t.Context(), req)
 }
 
 // reconcileAll follows the page tokens to the end, and calls between before each further page.
@@ -126,10 +126,10 @@ func TestReconcileValidatesItsRequestAtTheEdges(t *testing.T) {
 		{&request{From: from, To: from}, ""},
 		{&request{From: from, To: convert.Time(startMS - 1)}, "to is before from"},
 		{&request{From: from, To: convert.Time(now + 1)}, ""},
-		{&request{From: from, StuckAfter: durationpb.New(reconciliation.MinStuckAfter)}, ""},
-		{&request{From: from, StuckAfter: durationpb.New(reconciliation.MinStuckAfter - time.Millisecond)}, "stuck_after is"},
-		{&request{From: from, StuckAfter: durationpb.New(reconciliation.MaxStuckAfter)}, ""},
-		{&request{From: from, StuckAfter: durationpb.New(reconciliation.MaxStuckAfter + time.Millisecond)}, "stuck_after is"},
+		{&request{From: from, StuckAfter: durationpb.New(schedules.MinStuckAfter)}, ""},
+		{&request{From: from, StuckAfter: durationpb.New(schedules.MinStuckAfter - time.Millisecond)}, "stuck_after is"},
+		{&request{From: from, StuckAfter: durationpb.New(schedules.MaxStuckAfter)}, ""},
+		{&request{From: from, StuckAfter: durationpb.New(schedules.MaxStuckAfter + time.Millisecond)}, "stuck_after is"},
 		{&request{From: from, PageSize: limits.MaxPageSize + 1}, "page_size is"},
 		{&request{From: from, PageSize: -1}, "page_size is"},
 		{&request{From: from, Tenant: "a\x00"}, "tenant has"},

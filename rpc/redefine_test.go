@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -139,9 +139,9 @@ func TestTheStepsToRepeatAreLimitedAndAudited(t *testing.T) {
 	body := func(n int, name string) string {
 		return fmt.Sprintf(`{"filter":{%s},"useCurrentDefinition":true,"repeatSteps":[%s%q]}`, onceInMail, strings.Repeat(`"x",`, n-1), name)
 	}
-	shows(t, g.as("operator", requeueCall, body(fsm.MaxSteps, chars(64)), 200), "not_requeued", "not a workflow run")
+	shows(t, g.as("operator", requeueCall, body(bound.MaxSteps, chars(64)), 200), "not_requeued", "not a workflow run")
 	g.wantRecords(`use_current_definition=true repeat_steps="x,x`, "operator 1 RequeueDeadLetters dead-letters/acme ok")
-	for _, invalid := range []string{body(fsm.MaxSteps+1, "x"), body(1, chars(65)), body(1, "")} {
+	for _, invalid := range []string{body(bound.MaxSteps+1, "x"), body(1, chars(65)), body(1, "")} {
 		shows(t, g.as("operator", requeueCall, invalid, 400), "repeat_steps")
 	}
 }

@@ -9,10 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // releasedTokens are the tokens that version 0.2.0 returns with the first page of each list in the test below. Version 0.1.0
@@ -81,7 +82,7 @@ func TestListsIssueAndAcceptTheReleasedTokens(t *testing.T) {
 // auditCursors is an audit log that records the cursors it receives, and always continues at secondAuditKey.
 type auditCursors []string
 
-var secondAuditKey = append(fsm.AuditKeysBefore(startMS), strings.Repeat("i", fsm.AuditIDBytes)...)
+var secondAuditKey = append(keys.AuditBefore(startMS), strings.Repeat("i", bound.AuditIDBytes)...)
 
 func (c *auditCursors) ListAudit(_ context.Context, q backend.AuditQuery) ([]*storagev1.AuditRecord, []byte, error) {
 	*c = append(*c, string(q.Cursor))

@@ -4,13 +4,13 @@ import (
 	"context"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 func TestRequeueWarnsOfTheDeadLettersThatItLeft(t *testing.T) {
 	for _, byFilter := range []bool{false, true} {
-		s, req := newJobScene(t, fsm.MaxLevel), &carillonv1.RequeueDeadLettersRequest{}
+		s, req := newJobScene(t, bound.MaxLevel), &carillonv1.RequeueDeadLettersRequest{}
 		for range 3 {
 			lease := s.claimOne(&carillonv1.JobSpec{UniqueKey: "k"})
 			must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
@@ -29,7 +29,7 @@ func TestRequeueWarnsOfTheDeadLettersThatItLeft(t *testing.T) {
 
 func TestRequeueToAnotherQueueTakesTheUniqueKeyThere(t *testing.T) {
 	for _, isTaken := range []bool{false, true} {
-		s, inB := newJobScene(t, fsm.MaxLevel), &carillonv1.JobSpec{UniqueKey: "k", Queue: "b"}
+		s, inB := newJobScene(t, bound.MaxLevel), &carillonv1.JobSpec{UniqueKey: "k", Queue: "b"}
 		lease := s.claimOne(&carillonv1.JobSpec{UniqueKey: "k"})
 		must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
 		holder := lease.JobId

@@ -15,14 +15,14 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/eventlog"
 )
 
 // These times are those of package eventlog.
@@ -40,7 +40,7 @@ type watchedBackend struct {
 	noQuorum atomic.Bool
 }
 
-func (b *watchedBackend) View(ctx context.Context, shardID uint32, stale bool, fn func(fsm.Reader) error) error {
+func (b *watchedBackend) View(ctx context.Context, shardID uint32, stale bool, fn func(rows.Reader) error) error {
 	b.views.Add(1)
 	if !stale && b.noQuorum.Load() {
 		return &shard.Unavailable{Reason: "no leader"}

@@ -7,7 +7,7 @@ import (
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
 
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -15,7 +15,7 @@ import (
 func TestARequestThatIsSentTwiceWithOneIdempotencyKeyTakesEffectOnce(t *testing.T) {
 	a := newAPI(t, newFakeBackend(1), Options{})
 	const batch = `{"items": [{"job": {}}, {"job": {}}]}`
-	grpc := carillonv1connect.NewJobServiceClient(testrpc.Client(a.client, a.url, connecthttp.WithGRPC()))
+	grpc := carillonv1connect.NewJobServiceClient(testnet.RPCClient(a.client, a.url, connecthttp.WithGRPC()))
 	for range 2 {
 		a.json(a.do("POST", "/v1/jobs:batchCreate", batch, "Idempotency-Key: rest"))
 		a.json(a.do("POST", "/carillon.v1.JobService/BatchCreateJobs", batch, "Idempotency-Key: connect"))

@@ -12,12 +12,12 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/cron"
+	"github.com/carillon-scheduler/carillon/cron/schedule"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/jobs"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
-	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 const newYork = "America/New_York"

@@ -9,12 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/api/idhash"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // sequenceBatch has n jobs of the sequence "k", with mixed priorities and their indexes as ids.
@@ -112,7 +112,7 @@ type largeJobQuota struct {
 	maxBytes, refusals int
 }
 
-func (q *largeJobQuota) TakeQuota(_ context.Context, _ time.Duration, _ uint32, _ string, work fsm.Usage) (full string, done func(bool)) {
+func (q *largeJobQuota) TakeQuota(_ context.Context, _ time.Duration, _ uint32, _ string, work rows.Usage) (full string, done func(bool)) {
 	if work.StoredBytes > int64(q.maxBytes) && q.refusals > 0 {
 		full, q.refusals = "too many bytes", q.refusals-1
 	}

@@ -1,33 +1,21 @@
 package rpc
 
 import (
-	"github.com/carillon-scheduler/carillon/internal/server/roster"
-	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
-	"github.com/carillon-scheduler/carillon/rpc/internal/quota"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/activity"
-	"github.com/carillon-scheduler/carillon/rpc/internal/service/audit"
-	"github.com/carillon-scheduler/carillon/rpc/internal/service/backlog"
-	"github.com/carillon-scheduler/carillon/rpc/internal/service/backups"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/cluster"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/credentials"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/events"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/executions"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/jobs"
-	"github.com/carillon-scheduler/carillon/rpc/internal/service/pauses"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/queues"
-	"github.com/carillon-scheduler/carillon/rpc/internal/service/reconciliation"
-	"github.com/carillon-scheduler/carillon/rpc/internal/service/regions"
-	"github.com/carillon-scheduler/carillon/rpc/internal/service/repairs"
-	"github.com/carillon-scheduler/carillon/rpc/internal/service/restores"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/schedules"
-	"github.com/carillon-scheduler/carillon/rpc/internal/service/splits"
-	"github.com/carillon-scheduler/carillon/rpc/internal/service/tenants"
-	"github.com/carillon-scheduler/carillon/rpc/internal/service/undeletes"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/workers"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/transport"
+	"github.com/carillon-scheduler/carillon/shard/backend"
+	"github.com/carillon-scheduler/carillon/shard/eventlog"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // services holds the implementation of each service of the API.
@@ -39,33 +27,33 @@ type services struct {
 	workers     *workers.Service
 	executions  *executions.Service
 	queues      *queues.Service
-	tenants     *tenants.Service
-	pauses      *pauses.Service
+	tenants     *queues.Tenants
+	pauses      *queues.Pauses
 	cluster     *cluster.Service
-	backlog     *backlog.Service
+	backlog     *executions.Backlog
 	activity    *activity.Service
 	events      *events.Service
 	consumers   *events.Consumers
 	credentials *credentials.Service
-	audit       *audit.Service
-	backups     *backups.Service
-	restores    *restores.Service
-	undeletes   *undeletes.Service
-	reconciler  *reconciliation.Service
-	repairs     *repairs.Service
-	splits      *splits.Service
-	regions     *regions.Service
+	audit       *credentials.Audit
+	backups     *cluster.Backups
+	restores    *cluster.Restores
+	undeletes   *cluster.Undeletes
+	reconciler  *schedules.Reconciliation
+	repairs     *cluster.Repairs
+	splits      *cluster.Splits
+	regions     *cluster.Regions
 }
 
 // newServices gives each service the parts of opts that it uses. The defaults of opts have been filled in.
 func newServices(opts Options) *services {
 	source, clock := opts.Shards, opts.Clock
 	level := &propose.LevelGate{Shards: source, Forming: opts.Forming}
-	guarded := quota.Backend{Source: source, Proposer: opts.Proposer, Admitter: opts.Admitter, TaskRunner: opts.Tasks}
-	gate := quota.NewGate(guarded, opts.StorageFull)
+	guarded := quotaBackend{Source: source, Proposer: opts.Proposer, Admitter: opts.Admitter, TaskRunner: opts.Tasks}
+	gate := newQuotaGate(guarded, opts.StorageFull)
 	shards := propose.Client{Sharding: source, Viewer: source, Proposer: gate}
 	eval := &timetable.Evaluator{Calendar: opts.Calendar, Slots: timetable.NewEvalSlots(), MaxFires: uint64(opts.MaxFiresPerDay)}
-	claims, eventLog, log := &roster.ClaimsWaiting{}, eventlog.NewReader(source, opts.ClusterID), opts.Logger
+	claims, eventLog, log := &backend.ClaimsWaiting{}, eventlog.NewReader(source, opts.ClusterID), opts.Logger
 	eventLog.Follow(opts.Growth)
 	consumers := events.TokenGrantStore{ConsumerStore: opts.Consumers, Records: opts.Access}
 	logs := workers.LogIntake{StorageFull: opts.StorageFull, Count: opts.CountLogLines}
@@ -82,7 +70,7 @@ func newServices(opts Options) *services {
 		},
 		activity: &activity.Service{
 			Shards: source, Clock: clock, Events: eventLog, Stopping: opts.Stopping, Workers: opts.ClusterWorkers,
-			Throughput: opts.Throughput, Counter: query.NewLoadCounter(source, opts.Calendar, query.DefaultLoadBudget),
+			Throughput: opts.Throughput, Counter: reads.NewLoadCounter(source, opts.Calendar, reads.DefaultLoadBudget),
 		},
 		schedules: &schedules.Service{Shards: source, Clock: clock, Eval: eval},
 		workers: &workers.Service{
@@ -90,9 +78,9 @@ func newServices(opts Options) *services {
 			Children: jobService, Log: log, Journals: opts.Journals, Stopping: opts.Stopping,
 		},
 		queues:  &queues.Service{Store: opts.Queues, Shards: source, Clock: clock, Claims: claims, Workers: opts.ClusterWorkers},
-		tenants: &tenants.Service{Store: opts.Tenants, Usage: opts.Admitter, Clock: clock},
-		pauses:  &pauses.Service{Store: opts.Pauses, Clock: clock},
-		backlog: &backlog.Service{Shards: shards, Tasks: gate, Clock: clock, Log: log},
+		tenants: &queues.Tenants{Store: opts.Tenants, Usage: opts.Admitter, Clock: clock},
+		pauses:  &queues.Pauses{Store: opts.Pauses, Clock: clock},
+		backlog: &executions.Backlog{Shards: shards, Tasks: gate, Clock: clock, Log: log},
 		cluster: &cluster.Service{
 			Status: opts.Status, Operator: opts.Operator, Verifier: opts.Verifier, Clock: clock, Shards: source,
 			Splits: opts.Splitter, Regions: opts.Regions,
@@ -100,14 +88,14 @@ func newServices(opts Options) *services {
 		events:      &events.Service{Log: eventLog, Clock: clock, Stopping: opts.Stopping},
 		consumers:   &events.Consumers{Store: consumers, Log: eventLog, Clock: clock},
 		credentials: &credentials.Service{Store: opts.Access},
-		audit:       &audit.Service{Reader: opts.AuditReader},
-		backups:     &backups.Service{Source: opts.Backups, Shards: source},
-		restores:    &restores.Service{Shards: shards, Clock: clock, Log: log, AwaitedNodes: opts.AwaitedNodes},
-		undeletes:   &undeletes.Service{Level: level, Shards: shards, Tenants: opts.Tenants, Clock: clock},
-		reconciler:  &reconciliation.Service{Shards: source, Clock: clock, Calendar: opts.Calendar},
-		repairs:     &repairs.Service{Repairer: opts.Repairer},
-		splits:      &splits.Service{Splitter: opts.Splitter},
-		regions:     &regions.Service{Reporter: opts.Regions, Operator: opts.RegionOperator, Failover: opts.Failover},
+		audit:       &credentials.Audit{Reader: opts.AuditReader},
+		backups:     &cluster.Backups{Source: opts.Backups, Shards: source},
+		restores:    &cluster.Restores{Shards: shards, Clock: clock, Log: log, AwaitedNodes: opts.AwaitedNodes},
+		undeletes:   &cluster.Undeletes{Level: level, Shards: shards, Tenants: opts.Tenants, Clock: clock},
+		reconciler:  &schedules.Reconciliation{Shards: source, Clock: clock, Calendar: opts.Calendar},
+		repairs:     &cluster.Repairs{Repairer: opts.Repairer},
+		splits:      &cluster.Splits{Splitter: opts.Splitter},
+		regions:     &cluster.Regions{Reporter: opts.Regions, Operator: opts.RegionOperator, Failover: opts.Failover},
 	}
 }
 

@@ -11,13 +11,13 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/settings"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // The life of a queue's settings: versions grow, retries get the same answer, stale versions are refused.
@@ -84,7 +84,7 @@ func TestSettingsUpdatesStartOver(t *testing.T) {
 			version++
 		}
 		if expected != version {
-			return nil, &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.Aborted, Version: version}}
+			return nil, &shard.Refused{Refusal: &result.Refusal{Code: result.Aborted, Version: version}}
 		}
 		return q, nil
 	}
@@ -92,7 +92,7 @@ func TestSettingsUpdatesStartOver(t *testing.T) {
 	if _, err := settings.Replace(t.Context(), "q", 0, get, put, same); err != nil || tries != 3 {
 		t.Errorf("after %d tries: %v", tries, err)
 	}
-	if _, err := settings.Replace(t.Context(), "q", 1, get, put, same); !propose.RefusedWith(err, fsm.Aborted) {
+	if _, err := settings.Replace(t.Context(), "q", 1, get, put, same); !propose.RefusedWith(err, result.Aborted) {
 		t.Errorf("a stale version: %v", err)
 	}
 }

@@ -13,19 +13,20 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // movingJob is in the last eighth of the slots of shard 1, so it goes to the other child in three successive splits.
 var movingJob = func() string {
 	for i := 0; ; i++ {
-		if id := fmt.Sprint("moving-", i); fsm.Slot(limits.DefaultName, id)/(fsm.Slots/16) == 7 {
+		if id := fmt.Sprint("moving-", i); keys.Slot(limits.DefaultName, id)/(keys.Slots/16) == 7 {
 			return id
 		}
 	}
@@ -209,10 +210,10 @@ func TestASplitDuringAReadDoesNotChangeItsResult(t *testing.T) {
 		"job":    func(s *splitScene) any { return s.job(movingJob) },
 		"queues": func(s *splitScene) any { return must(s.ListQueues(ctx, &carillonv1.ListQueuesRequest{})) },
 		"counts": func(s *splitScene) any {
-			return must(new(query.QueueCounter).Queue(ctx, s.node, limits.DefaultName, query.CountMode{Stale: true}, 1)).Backlog(limits.DefaultName)
+			return must(new(reads.QueueCounter).Queue(ctx, s.node, limits.DefaultName, reads.CountMode{Stale: true}, 1)).Backlog(limits.DefaultName)
 		},
 		"drain": func(s *splitScene) any {
-			return must(query.DrainingBacklog(ctx, s.node, "unserved", query.CountMode{}, 0))
+			return must(reads.DrainingBacklog(ctx, s.node, "unserved", reads.CountMode{}, 0))
 		},
 		"dead letters": func(s *splitScene) any {
 			return must(s.services.backlog.GroupDeadLetters(ctx, &carillonv1.GroupDeadLettersRequest{}))
@@ -222,17 +223,17 @@ func TestASplitDuringAReadDoesNotChangeItsResult(t *testing.T) {
 		},
 		"elsewhere": func(s *splitScene) any {
 			tenant := &storagev1.Selection{Tenant: limits.DefaultName}
-			return must(query.HasExecutionElsewhere(ctx, s.node, tenant, func(string) bool { return false }))
+			return must(reads.HasExecutionElsewhere(ctx, s.node, tenant, func(string) bool { return false }))
 		},
 		"finished jobs": func(s *splitScene) any {
-			jobs := map[int]fsm.JobRef{}
+			jobs := map[int]keys.JobRef{}
 			for i := range 16 {
-				jobs[i] = fsm.JobRef{Tenant: limits.DefaultName, JobID: fmt.Sprint("dead-", i)}
+				jobs[i] = keys.JobRef{Tenant: limits.DefaultName, JobID: fmt.Sprint("dead-", i)}
 			}
-			return len(query.FinishedJobs(ctx, s.node, jobs))
+			return len(reads.FinishedJobs(ctx, s.node, jobs))
 		},
-		"level":      func(s *splitScene) any { return must(query.HasLevel(ctx, s.node, fsm.MaxLevel)) },
-		"quarantine": func(s *splitScene) any { return must(query.Quarantine(ctx, s.node)).State },
+		"level":      func(s *splitScene) any { return must(reads.HasLevel(ctx, s.node, bound.MaxLevel)) },
+		"quarantine": func(s *splitScene) any { return must(reads.Quarantine(ctx, s.node)).State },
 	} {
 		s := newFilledSplitScene(t)
 		want := fmt.Sprint(read(s))

@@ -10,11 +10,11 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/api/staleness"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/transport"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 func stalenessEdge(good, bad time.Duration) edge {
@@ -37,20 +37,20 @@ type agedBackend struct {
 }
 
 type agedRows struct {
-	fsm.Reader
+	rows.Reader
 	age staleness.Age
 }
 
 func (r agedRows) Staleness() staleness.Age { return r.age }
 
-func (b *agedBackend) View(ctx context.Context, shardID uint32, stale bool, fn func(fsm.Reader) error) error {
+func (b *agedBackend) View(ctx context.Context, shardID uint32, stale bool, fn func(rows.Reader) error) error {
 	var age staleness.Age
 	if stale {
 		age = b.ages[shardID-1]
 	} else if b.isCutOff.Load() {
 		return &shard.Unavailable{Reason: "no leader", RetryAfter: time.Second}
 	}
-	return b.fakeBackend.View(ctx, shardID, stale, func(r fsm.Reader) error { return fn(agedRows{r, age}) })
+	return b.fakeBackend.View(ctx, shardID, stale, func(r rows.Reader) error { return fn(agedRows{r, age}) })
 }
 
 // newAgedAPI serves one shard for each age, and the job "j".

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 const tenantIsFull = "the tenant has used up its stored bytes"

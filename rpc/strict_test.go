@@ -13,9 +13,9 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/internal/api/callspec"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -51,7 +51,7 @@ func (s *scene) wantRefusal(method protoreflect.MethodDescriptor, request []byte
 
 // lenientClient returns a client that sends strings as they are, as the Go SDK does.
 func (a *api) lenientClient(options ...connecthttp.Option) *connect.Client {
-	return testrpc.Client(a.client, a.url, append(options, connecthttp.WithCodecs(codec.Proto{}))...)
+	return testnet.RPCClient(a.client, a.url, append(options, connecthttp.WithCodecs(codec.Proto{}))...)
 }
 
 func TestEveryCallRefusesUnknownFieldsAndEnumValuesAtAnyDepth(t *testing.T) {
@@ -171,7 +171,7 @@ func TestInvalidUTF8InAJobFailsOnlyItsItemOfABatch(t *testing.T) {
 }
 
 func TestAWorkersReportIsKeptDespiteInvalidUTF8(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
+	s := newJobScene(t, bound.MaxLevel)
 	a := newAPI(t, s.b, Options{})
 	workers := carillonv1connect.NewWorkerServiceClient(a.lenientClient())
 	failed := &carillonv1.Failed{Error: "a\xffb", ErrorType: "\xff", ErrorLocation: "\xff", NonRetryable: true}
@@ -228,7 +228,7 @@ func TestStoredInvalidUTF8IsReplacedInEveryProtocol(t *testing.T) {
 	for _, encoding := range []string{"proto", "json"} {
 		s.create(&carillonv1.JobSpec{Id: encoding, Payload: []byte("\xff"), Schedule: in(0)})
 		s.b.pass(1)
-		client := testrpc.Client(a.client, a.url, connecthttp.WithSendCodec(encoding))
+		client := testnet.RPCClient(a.client, a.url, connecthttp.WithSendCodec(encoding))
 		jobs, workers := carillonv1connect.NewJobServiceClient(client), carillonv1connect.NewWorkerServiceClient(client)
 		job := must(jobs.GetJob(t.Context(), &carillonv1.GetJobRequest{Id: encoding})).Job
 		listed := must(jobs.ListJobs(t.Context(), &carillonv1.ListJobsRequest{IdPrefix: encoding})).Jobs[0]

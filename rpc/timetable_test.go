@@ -6,9 +6,9 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // Only the shard knows whether a job that exceeds a lowered limit was accepted before. While it cannot be read, a retry must not be

@@ -23,18 +23,18 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/api/callspec"
-	"github.com/carillon-scheduler/carillon/internal/api/failoverepoch"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/api/routing"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 	"github.com/carillon-scheduler/carillon/proto/codec"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // api is the handler behind a real HTTP server, which speaks HTTP/1.1 and HTTP/2 without TLS, as the node's does.
@@ -82,9 +82,9 @@ func TestEveryProtocolServesAJobLifecycle(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b := newFakeBackend(4)
 			a := newAPI(t, b, Options{})
-			jobs := carillonv1connect.NewJobServiceClient(testrpc.Client(a.client, a.url, options...))
-			workers := carillonv1connect.NewWorkerServiceClient(testrpc.Client(a.client, a.url, options...))
-			executions := carillonv1connect.NewExecutionServiceClient(testrpc.Client(a.client, a.url, options...))
+			jobs := carillonv1connect.NewJobServiceClient(testnet.RPCClient(a.client, a.url, options...))
+			workers := carillonv1connect.NewWorkerServiceClient(testnet.RPCClient(a.client, a.url, options...))
+			executions := carillonv1connect.NewExecutionServiceClient(testnet.RPCClient(a.client, a.url, options...))
 			payload := []byte("a\x00b\xff")
 			created := must(jobs.CreateJob(t.Context(), &carillonv1.CreateJobRequest{
 				Job: &carillonv1.JobSpec{Id: "j", Queue: "q", Schedule: in(time.Second), Payload: payload},
@@ -130,7 +130,7 @@ func TestBinaryRefusals(t *testing.T) {
 	a := newAPI(t, newFakeBackend(2), Options{})
 	for _, option := range []connecthttp.Option{connecthttp.WithSendCodec(connect.CodecNameProto), connecthttp.WithGRPC()} {
 		// The codec of the handlers does not check UTF-8 either, so that it can send what a broken client might.
-		jobs := carillonv1connect.NewJobServiceClient(testrpc.Client(a.client, a.url, option, connecthttp.WithCodecs(codec.Proto{})))
+		jobs := carillonv1connect.NewJobServiceClient(testnet.RPCClient(a.client, a.url, option, connecthttp.WithCodecs(codec.Proto{})))
 		for field, change := range map[string]func(*carillonv1.JobSpec){
 			"job.id":             func(j *carillonv1.JobSpec) { j.Id = "\xff" },
 			"job.tenant":         func(j *carillonv1.JobSpec) { j.Tenant = "a\x00" },
@@ -217,8 +217,8 @@ func TestInflightBytesAreBounded(t *testing.T) {
 
 // Every refusal of the backend has its code, its details and its HTTP status.
 func TestErrorsAreMapped(t *testing.T) {
-	refuse := func(code fsm.Code) error {
-		return &shard.Refused{Refusal: &fsm.Refusal{Code: code, Message: "because", Field: "state", Fields: []string{"queue"}, Version: 7}}
+	refuse := func(code result.Code) error {
+		return &shard.Refused{Refusal: &result.Refusal{Code: code, Message: "because", Field: "state", Fields: []string{"queue"}, Version: 7}}
 	}
 	for _, c := range []struct {
 		err        error
@@ -227,14 +227,14 @@ func TestErrorsAreMapped(t *testing.T) {
 		retryAfter string
 		text       string
 	}{
-		{refuse(fsm.InvalidArgument), connect.CodeInvalidArgument, 400, "", `"@type":"carillon.v1.FieldViolation","field":"state"`},
-		{refuse(fsm.NotFound), connect.CodeNotFound, 404, "", "because"},
-		{refuse(fsm.AlreadyExists), connect.CodeAlreadyExists, 409, "", `"@type":"carillon.v1.IdempotencyConflict","fields":["queue"]`},
-		{refuse(fsm.Aborted), connect.CodeAborted, 409, "", `"@type":"carillon.v1.VersionConflict","currentVersion":"7"`},
-		{refuse(fsm.FailedPrecondition), connect.CodeFailedPrecondition, 412, "", "because"},
-		{refuse(fsm.ResourceExhausted), connect.CodeResourceExhausted, 429, "", "because"},
-		{refuse(fsm.StaleTerm), connect.CodeUnavailable, 503, "1", `"retryAfter":"0.100s"`},
-		{refuse(fsm.Moved), connect.CodeUnavailable, 503, "1", "RetryHint"},
+		{refuse(result.InvalidArgument), connect.CodeInvalidArgument, 400, "", `"@type":"carillon.v1.FieldViolation","field":"state"`},
+		{refuse(result.NotFound), connect.CodeNotFound, 404, "", "because"},
+		{refuse(result.AlreadyExists), connect.CodeAlreadyExists, 409, "", `"@type":"carillon.v1.IdempotencyConflict","fields":["queue"]`},
+		{refuse(result.Aborted), connect.CodeAborted, 409, "", `"@type":"carillon.v1.VersionConflict","currentVersion":"7"`},
+		{refuse(result.FailedPrecondition), connect.CodeFailedPrecondition, 412, "", "because"},
+		{refuse(result.ResourceExhausted), connect.CodeResourceExhausted, 429, "", "because"},
+		{refuse(result.StaleTerm), connect.CodeUnavailable, 503, "1", `"retryAfter":"0.100s"`},
+		{refuse(result.Moved), connect.CodeUnavailable, 503, "1", "RetryHint"},
 		{refuse(200), connect.CodeInternal, 500, "", "internal error"},
 		{&shard.Unavailable{Reason: "no leader", RetryAfter: 1200 * time.Millisecond}, connect.CodeUnavailable, 503, "2", `"retryAfter":"1.200s"`},
 		{fmt.Errorf("wrapped: %w", &shard.Unavailable{Reason: "lost", Ambiguous: true}), connect.CodeUnavailable, 503, "", "same identity"},
@@ -255,15 +255,15 @@ func TestErrorsAreMapped(t *testing.T) {
 			if got := ans.header.Get("Retry-After"); got != c.retryAfter {
 				t.Errorf("Retry-After is %q, want %q", got, c.retryAfter)
 			}
-			jobs := carillonv1connect.NewJobServiceClient(testrpc.Client(a.client, a.url))
+			jobs := carillonv1connect.NewJobServiceClient(testnet.RPCClient(a.client, a.url))
 			_, err := jobs.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(1)}})
 			if connect.CodeOf(err) != c.code {
 				t.Errorf("Connect: got %v, want %v", err, c.code)
 			}
 		})
 	}
-	for code := fsm.InvalidArgument; code <= fsm.Moved; code++ {
-		if apierror.HTTPStatus[connect.CodeOf(apierror.FromRefusal(&fsm.Refusal{Code: code}))] == 0 {
+	for code := result.InvalidArgument; code <= result.Moved; code++ {
+		if apierror.HTTPStatus[connect.CodeOf(apierror.FromRefusal(&result.Refusal{Code: code}))] == 0 {
 			t.Errorf("refusal %d has no code or no HTTP status", code)
 		}
 	}
@@ -329,7 +329,7 @@ func TestRequestIdentityReachesTheLog(t *testing.T) {
 func TestHealthAndReflection(t *testing.T) {
 	var reason error
 	a := newAPI(t, newFakeBackend(1), Options{Ready: func() error { return reason }})
-	grpc := testrpc.Client(a.client, a.url, connecthttp.WithGRPC())
+	grpc := testnet.RPCClient(a.client, a.url, connecthttp.WithGRPC())
 	check := func(service string) (res healthv1.HealthCheckResponse_ServingStatus, err error) {
 		var response healthv1.HealthCheckResponse
 		err = grpc.CallUnary(t.Context(), connect.Spec{Procedure: healthCheck}, &healthv1.HealthCheckRequest{Service: service}, &response)
@@ -416,8 +416,8 @@ func TestRetryAfterIsAHeaderInConnectAndATrailerInGRPC(t *testing.T) {
 	for _, seenEpoch := range []string{"", "c1/2"} { // refused by the handler, and before it
 		for name, option := range map[string]connecthttp.Option{"connect": connecthttp.WithProtoJSON(), "grpc": connecthttp.WithGRPC()} {
 			ctx, info := connect.NewClientContext(t.Context())
-			info.RequestHeader().Set(failoverepoch.Header, seenEpoch)
-			jobs := carillonv1connect.NewJobServiceClient(testrpc.Client(a.client, a.url, option))
+			info.RequestHeader().Set(routing.FailoverHeader, seenEpoch)
+			jobs := carillonv1connect.NewJobServiceClient(testnet.RPCClient(a.client, a.url, option))
 			_, err := jobs.CreateJob(ctx, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(time.Hour)}})
 			metadata := info.ResponseHeader()
 			if name == "grpc" {

@@ -9,10 +9,10 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/check"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // fakeVerifier finds shard 2 wrong and says what it was asked for.
@@ -27,7 +27,7 @@ func (v *fakeVerifier) VerifyShards(_ context.Context, shards []uint32) (reports
 		if shard == 2 {
 			r.Result, r.Problems = backend.VerifyWrong, []string{"not \xff as it should be"}
 			r.Replicas[0].ViolationCount = 1
-			r.Replicas[0].Violations = []fsm.Violation{{Rule: fsm.RuleRow, Key: []byte("j\x00\xff"), Detail: "bad \xfe"}}
+			r.Replicas[0].Violations = []check.Violation{{Rule: check.RuleRow, Key: []byte("j\x00\xff"), Detail: "bad \xfe"}}
 			r.Replicas = append(r.Replicas, backend.ReplicaVerification{Node: "n2", Reason: "away"})
 		}
 		reports = append(reports, r)

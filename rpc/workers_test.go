@@ -19,13 +19,14 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/transport"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // W7: payloads and results come back unchanged, and an oversized result fails its attempt instead of leaving it stuck.
@@ -127,7 +128,7 @@ func TestW2I4Completions(t *testing.T) {
 	if late := history.LateAttempts[0]; late.ExecutionId != stale.ExecutionId || late.FencingNumber != stale.FencingNumber || late.Worker != "w" {
 		t.Errorf("late attempt: %v", late)
 	}
-	absent := fsm.Identity{Tenant: limits.DefaultName, JobID: "absent"}
+	absent := keys.Identity{Tenant: limits.DefaultName, JobID: "absent"}
 	token := guard.LeaseToken{Shard: s.jobHandlers.Shards.ShardOfExecution(absent), Fencing: stale.FencingNumber}
 	if s.jobHandlers.Shards.ShardOfExecution(absent) != s.b.ShardOf(limits.DefaultName, "j") {
 		t.Fatal("choose an id of the shard that granted the token")

@@ -10,10 +10,10 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // fanOutJob returns a workflow whose last step is in the queue mail.
@@ -48,7 +48,7 @@ func TestStepsAreNotOccurrences(t *testing.T) {
 	must(s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "flow", Job: allow}))
 	must(s.TriggerJob(t.Context(), &carillonv1.TriggerJobRequest{Id: "flow", IdempotencyKey: "k"}))
 	for _, steps := range []string{"ready", "leased"} {
-		page, _ := fsm.ReadOccurrences(s.b.shard(1).state, fsm.OccurrenceQuery{Tenant: "default", JobID: "flow", AllKinds: true}, nil, 10)
+		page, _ := query.ReadOccurrences(s.b.shard(1).state, query.OccurrenceQuery{Tenant: "default", JobID: "flow", AllKinds: true}, nil, 10)
 		if len(page.List) != 3 || page.List[0].Execution.GetState() != storagev1.ExecutionState_EXECUTION_STATE_RUNNING {
 			t.Errorf("with %s steps: %v, want two runs and the next time", steps, page.List)
 		}
@@ -74,7 +74,7 @@ func TestAResumePreviewCountsStepsButNotTheirRun(t *testing.T) {
 func TestAQueueIsNotDrainedBeforeTheStepsOfARunReachIt(t *testing.T) {
 	s := newScene(t, 1)
 	s.startFanOut(1)
-	left := must(query.CountLeft(t.Context(), s.b, []string{"default", "mail", "other"}, query.CountMode{}, s.b.now))
+	left := must(reads.CountLeft(t.Context(), s.b, []string{"default", "mail", "other"}, reads.CountMode{}, s.b.now))
 	if left["default"].Waiting != 1 || left["mail"].Waiting != 1 || left["other"].Waiting != 0 {
 		t.Errorf("got %v", left)
 	}
@@ -102,7 +102,7 @@ func TestAStepInAnotherQueueIsElsewhere(t *testing.T) {
 	must(s.finish(s.claimOne(fanOutJob()), &carillonv1.Succeeded{Result: []byte("0")}))
 	rows := s.b.shard(1).state
 	inDefault := &storagev1.Selection{Tenant: "default", Queue: "default"}
-	if !fsm.HasExecutionElsewhere(rows, inDefault, func(q string) bool { return q == "mail" }) {
+	if !query.HasExecutionElsewhere(rows, inDefault, func(q string) bool { return q == "mail" }) {
 		t.Error("the step in mail was not found")
 	}
 }

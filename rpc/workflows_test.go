@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
@@ -52,7 +52,7 @@ func stepEdges() []edge {
 	type step = *carillonv1.Step
 	return []edge{
 		jobEdge("job.steps[100]", 100, 101, func(j *carillonv1.JobSpec, n int) { j.Steps = fanOuts(n-1, 0) }),
-		stepEdge("", fsm.MaxWorkflowBytes-stepOverhead, func(s step, n int) { s.Payload = make([]byte, n) }),
+		stepEdge("", bound.MaxWorkflowBytes-stepOverhead, func(s step, n int) { s.Payload = make([]byte, n) }),
 		stepEdge(".queue", 128, func(s step, n int) { s.Queue = chars(n) }),
 		stepEdge(".priority", 9, func(s step, n int) { s.Priority = new(uint32(n)) }),
 		stepEdge(".content_type", 256, func(s step, n int) { s.ContentType = chars(n) }),
@@ -130,8 +130,8 @@ func TestOnlyWorkflowsReserveTheHeadersOfSteps(t *testing.T) {
 func TestAWorkflowAndItsPayloadMustFitIntoOneCommand(t *testing.T) {
 	s := newScene(t, 1)
 	s.jobHandlers.MaxPayload = limits.LargestMaxPayloadBytes
-	steps := []*carillonv1.Step{{Name: "a", Payload: make([]byte, fsm.MaxWorkflowBytes-stepOverhead)}}
-	tooLarge := make([]byte, limits.LargestMaxPayloadBytes-fsm.MaxWorkflowBytes+1)
+	steps := []*carillonv1.Step{{Name: "a", Payload: make([]byte, bound.MaxWorkflowBytes-stepOverhead)}}
+	tooLarge := make([]byte, limits.LargestMaxPayloadBytes-bound.MaxWorkflowBytes+1)
 	s.create(&carillonv1.JobSpec{Id: "a", Schedule: hourly(), Steps: steps, Payload: tooLarge[1:]})
 	wantViolation(t, job(func(j *carillonv1.JobSpec) { j.Steps, j.Payload = steps, tooLarge })(s.testServer), "job.payload")
 	wantViolation(t, errorAlone(s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "a", Job: &carillonv1.JobPatch{Payload: tooLarge}})), "job.payload")
@@ -202,7 +202,7 @@ func TestAWorkflowRunIsRequeuedAndCancelledAsAWhole(t *testing.T) {
 }
 
 func TestAWorkflowStepWithTooManyItemsFails(t *testing.T) {
-	for items, state := range map[int]string{fsm.MaxRunItems: "RUNNING", fsm.MaxRunItems + 1: "FAILED"} {
+	for items, state := range map[int]string{bound.MaxRunItems: "RUNNING", bound.MaxRunItems + 1: "FAILED"} {
 		g := newGuardedScene(t)
 		run := g.createRun(fanOuts(1, 1))
 		g.runNext("default", fmt.Sprintf(`"succeeded":{"resultJson":%d}`, items))

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -16,8 +16,8 @@ func (s *scene) moveZones(tenant string, ids ...string) {
 	for _, id := range ids {
 		shard := s.b.ShardOf(tenant, id)
 		expand := &storagev1.Command{}
-		err := s.b.View(s.t.Context(), shard, false, func(r fsm.Reader) error {
-			j := fsm.ReadJob(r, tenant, id)
+		err := s.b.View(s.t.Context(), shard, false, func(r rows.Reader) error {
+			j := rows.ReadJob(r, tenant, id)
 			h := j.Horizon.CloneVT()
 			h.ZoneVersion = "2099z"
 			for i := range h.NextMs {

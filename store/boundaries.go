@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 )
 
 const (
@@ -99,7 +99,7 @@ func queueTables(levels [][]pebble.SSTableInfo) (starts []string) {
 	for _, tables := range levels[1:] {
 		for i := range tables {
 			first := tables[i].Smallest.UserKey
-			isQueue := len(first) >= keySpaceLen && (first[prefixLen] == fsm.KindTimer || first[prefixLen] == fsm.KindReady)
+			isQueue := len(first) >= keySpaceLen && (first[prefixLen] == keys.KindTimer || first[prefixLen] == keys.KindReady)
 			if isQueue && tables[i].Size >= l0TableBytes && len(starts) < maxBoundaries {
 				starts = append(starts, string(first))
 			}

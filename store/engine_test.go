@@ -9,13 +9,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
-	"github.com/carillon-scheduler/carillon/store"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/goleak"
 	"golang.org/x/sync/errgroup"
 	"pgregory.net/rapid"
+
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 func TestMain(m *testing.M) {
@@ -271,7 +272,7 @@ func TestAScanThatPanicsLeavesNoIteratorOpen(t *testing.T) {
 		write(t, engine, func(b store.Batch) { b.Set(store.AppendKey(nil, 1, []byte("a")), nil) })
 		written := store.NewShard(engine, 1, store.NewCache(0))
 		set(written, "b", "")
-		for _, r := range []fsm.Reader{store.NewReader(engine, 1), store.NewShard(engine, 1, store.NewCache(0)), written} {
+		for _, r := range []rows.Reader{store.NewReader(engine, 1), store.NewShard(engine, 1, store.NewCache(0)), written} {
 			func() {
 				defer func() {
 					if recover() == nil {

@@ -4,7 +4,8 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 )
 
 // A backlog that outgrows the cache is read in the order in which it was evicted, so every claim would miss. But the ready rows of a
@@ -20,15 +21,15 @@ const (
 // readAhead caches the rows that follow a ready row in its stream. The row must exist: after a deleted one, and in the next stream, a
 // scan could have to skip any number of tombstones.
 func (s *Shard) readAhead(key []byte) {
-	if !s.cache.admits(key) || key[0] != fsm.KindReady || s.cache.budget == 0 {
+	if !s.cache.admits(key) || key[0] != keys.KindReady || s.cache.budget == 0 {
 		return
 	}
-	ref, err := fsm.DecodeReady(key)
+	ref, err := query.DecodeReady(key)
 	if err != nil {
 		return // the state machine reports corrupt rows
 	}
 	left := s.cache.readAheadRows()
-	end := fsm.PrefixEnd(fsm.ReadyStreamPrefix(ref.Queue, ref.Priority, ref.Tenant, ref.FairnessKey))
+	end := keys.PrefixEnd(keys.ReadyStreamPrefix(ref.Queue, ref.Priority, ref.Tenant, ref.FairnessKey))
 	s.committed.Scan(append(bytes.Clone(key), 0), end, func(key, value []byte) bool {
 		s.keepRow(key, value)
 		left--

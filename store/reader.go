@@ -4,12 +4,12 @@ import (
 	"bytes"
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 )
 
-var _ fsm.Reader = (*Reader)(nil)
+var _ rows.Reader = (*Reader)(nil)
 
-// Reader implements fsm.Reader for one shard's committed rows. Use it on a [Snapshot]
+// Reader implements rows.Reader for one shard's committed rows. Use it on a [Snapshot]
 // when several reads must be consistent, since executions move between keys. The keys
 // and values it returns are copies and stay valid. It is not safe for concurrent use.
 // After an error, reads find nothing and Err returns the error.

@@ -6,12 +6,12 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 )
 
-var _ fsm.State = (*Shard)(nil)
+var _ rows.State = (*Shard)(nil)
 
-// Shard implements fsm.State for one shard. It layers the current loop iteration's
+// Shard implements rows.State for one shard. It layers the current loop iteration's
 // writes (the overlay) over the cache and the engine. In each iteration, entries are
 // applied, Flush copies the writes to the batch, the engine commits it, and Committed
 // is called. Returned keys and values stay valid and must not be modified. One goroutine

@@ -8,14 +8,15 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"pgregory.net/rapid"
+
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/store"
-	"pgregory.net/rapid"
 )
 
 // rowsOf returns the rows of a scan as "key=value", as they were when fn saw them.
-func rowsOf(r fsm.Reader, start, end []byte) []string {
+func rowsOf(r rows.Reader, start, end []byte) []string {
 	var rows []string
 	r.Scan(start, end, func(key, value []byte) bool {
 		rows = append(rows, fmt.Sprintf("%s=%s", key, value))

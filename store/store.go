@@ -11,7 +11,7 @@
 // # Concurrency
 //
 // Writes come from package node/replica, which commits raft log entries and the writes
-// of each [Shard], the implementation of fsm.State. Different shards may be written
+// of each [Shard], the implementation of rows.State. Different shards may be written
 // concurrently. Other goroutines read through a [Reader] on a [Snapshot].
 //
 // Engines and a [Cache] are safe for concurrent use. A Shard, a Reader, a [Batch] and an

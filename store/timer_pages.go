@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sort"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 )
 
 // Claims pick due timers in fair order, not in the order in which they are stored, and a seek costs as much as scanning ten rows.
@@ -91,7 +91,7 @@ func (t *timerPages) locate(key []byte) int {
 
 // find returns the page and index of a live row, or nil.
 func (t *timerPages) find(key []byte) (*page, int) {
-	if len(t.pages) == 0 || len(key) == 0 || key[0] != fsm.KindTimer {
+	if len(t.pages) == 0 || len(key) == 0 || key[0] != keys.KindTimer {
 		return nil, 0
 	}
 	p, from, to := t.narrow(key)
@@ -121,7 +121,7 @@ func (t *timerPages) narrow(key []byte) (p *page, from, to int) {
 
 // read adds a page that begins at key, if ReadTimers has announced that key and no page spans it. It reports whether it did.
 func (t *timerPages) read(r *Reader, key []byte) bool {
-	if t.budget <= 0 || len(key) == 0 || key[0] != fsm.KindTimer || bytes.Compare(key, t.first) < 0 || bytes.Compare(key, t.last) > 0 {
+	if t.budget <= 0 || len(key) == 0 || key[0] != keys.KindTimer || bytes.Compare(key, t.first) < 0 || bytes.Compare(key, t.last) > 0 {
 		return false
 	}
 	at, end := t.locate(key), append(bytes.Clone(t.last), 0)
@@ -160,7 +160,7 @@ func readPage(r *Reader, start, end []byte, n int) (p *page) {
 			rows := 1 + max(0, min(n, maxPageBytes/size))
 			p = &page{data: make([]byte, 0, rows*size), rows: make([]pageRow, 0, rows+rows/8)}
 		}
-		if size > cap(p.data)-len(p.data) || key[0] != fsm.KindTimer {
+		if size > cap(p.data)-len(p.data) || key[0] != keys.KindTimer {
 			break
 		}
 		p.add(key, value)
@@ -179,7 +179,7 @@ func (t *timerPages) invalidate(written *overlay) {
 		return
 	}
 	for _, s := range written.spans {
-		if bytes.Compare(s.start, []byte{fsm.KindTimer + 1}) < 0 && (s.end == nil || bytes.Compare(s.end, t.pages[0].key(0)) > 0) {
+		if bytes.Compare(s.start, []byte{keys.KindTimer + 1}) < 0 && (s.end == nil || bytes.Compare(s.end, t.pages[0].key(0)) > 0) {
 			t.clear()
 			return
 		}

@@ -6,11 +6,11 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-func timerNumber(n int) []byte { return []byte{fsm.KindTimer, byte(n >> 8), byte(n)} }
+func timerNumber(n int) []byte { return []byte{keys.KindTimer, byte(n >> 8), byte(n)} }
 
 // shardWithTimers returns a shard that has n timers of 100 bytes, and a function that commits its writes.
 func shardWithTimers(t rapid.TB, cache *store.Cache, n int) (*store.Shard, func()) {
@@ -35,7 +35,7 @@ func TestReadTimersChangesNoResult(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const n = 40
 		budget := rapid.Int64Range(0, 12_000).Draw(t, "budget")
-		cache := store.NewCache(budget, fsm.KindReady)
+		cache := store.NewCache(budget, keys.KindReady)
 		shard, commit := shardWithTimers(t, cache, n)
 		key := func(t *rapid.T) []byte { return timerNumber(rapid.IntRange(0, n).Draw(t, "key")) }
 		t.Repeat(map[string]func(*rapid.T){
@@ -69,7 +69,7 @@ func TestReadTimersChangesNoResult(t *testing.T) {
 
 func TestTimersThatArePickedOutOfOrderAreReadOnce(t *testing.T) {
 	const n, flows = 2000, 10
-	cache := store.NewCache(1<<10, fsm.KindReady).WithTimerBudget(1 << 19)
+	cache := store.NewCache(1<<10, keys.KindReady).WithTimerBudget(1 << 19)
 	shard, commit := shardWithTimers(t, cache, n)
 	for flow := range flows {
 		shard.ReadTimers(timerNumber(flow), timerNumber(n-flows+flow), n/flows)

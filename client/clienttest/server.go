@@ -25,9 +25,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testnode"
 	"github.com/carillon-scheduler/carillon/node"
-
+	"github.com/carillon-scheduler/carillon/node/testnode"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

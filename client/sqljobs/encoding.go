@@ -6,7 +6,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/dialect"
+	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/tables"
 )
 
 // encoding describes the text of a database. Only PostgreSQL's tables can have another encoding than Unicode.
@@ -18,7 +18,7 @@ type encoding struct {
 }
 
 func (t table) readEncoding(ctx context.Context) (e encoding, err error) {
-	if t.sql == dialect.PostgreSQL {
+	if t.sql == tables.PostgreSQL {
 		err = t.db.QueryRowContext(ctx, `SELECT getdatabaseencoding() NOT IN ('UTF8', 'SQL_ASCII'),
 			pg_client_encoding() NOT IN ('UTF8', 'SQL_ASCII'), pg_encoding_max_length(pg_char_to_encoding(pg_client_encoding())) = 1`,
 		).Scan(&e.isRestricted, &e.needsDecoding, &e.isSingleByte)

@@ -14,7 +14,6 @@ import (
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/internal/jobtrace"
 	"github.com/carillon-scheduler/carillon/client/internal/journal"
-	"github.com/carillon-scheduler/carillon/client/internal/ownkey"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -131,7 +130,7 @@ func (j *Jobs) encodeJob(ctx context.Context, job client.Job, sequenceKey string
 	if err := j.checkRow(job, spec, sequenceKey); err != nil {
 		return "", fmt.Errorf("%w: %w", client.ErrInvalid, err)
 	}
-	if own := ownkey.Running(ctx); own.Holds(spec) {
+	if own := journal.RunningJob(ctx); own.Holds(spec) {
 		return "", fmt.Errorf("%w: %w", client.ErrFailedPrecondition, own.Refusal())
 	}
 	text, err := protojson.Marshal(spec)

@@ -8,8 +8,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/dialect"
-	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/once"
+	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/tables"
 )
 
 // Once calls f in a transaction that commits at most once for the execution, and returns f's result. Later deliveries get the stored
@@ -25,20 +24,20 @@ import (
 // The function must not end the transaction itself. On PostgreSQL and SQLite, statements after a rollback commit by themselves, so
 // the error is then non-retryable.
 func (j *Jobs) Once(ctx context.Context, db *sql.DB, e *client.Execution, f func(*sql.Tx) ([]byte, error)) ([]byte, error) {
-	return j.runOnce(ctx, db, once.OfExecution(ctx, e), f)
+	return j.runOnce(ctx, db, tables.OfExecution(ctx, e), f)
 }
 
 // OnceKey is like [Jobs.Once], but commits at most once for a business key such as "refund/42", whichever execution runs. The key
 // is 1 to 508 bytes of UTF-8, and is shared by all tenants and queues.
 func (j *Jobs) OnceKey(ctx context.Context, db *sql.DB, e *client.Execution, key string, f func(*sql.Tx) ([]byte, error)) ([]byte, error) {
-	return j.runOnce(ctx, db, once.OfKey(e, key), f)
+	return j.runOnce(ctx, db, tables.OfKey(e, key), f)
 }
 
 // runOnce turns MySQL's autocommit off meanwhile. A deadlock ends the transaction there, and if f ignored the error, each of its later
 // statements would otherwise commit by itself.
-func (j *Jobs) runOnce(ctx context.Context, db *sql.DB, r once.Record, f func(*sql.Tx) ([]byte, error)) ([]byte, error) {
-	records := once.Table[*sql.Tx]{Driver: sqlDriver{db}, SQL: j.sql}
-	if j.sql != dialect.MySQL {
+func (j *Jobs) runOnce(ctx context.Context, db *sql.DB, r tables.OnceRecord, f func(*sql.Tx) ([]byte, error)) ([]byte, error) {
+	records := tables.OnceTable[*sql.Tx]{Driver: sqlDriver{db}, SQL: j.sql}
+	if j.sql != tables.MySQL {
 		return records.Run(ctx, r, f)
 	}
 	conn, err := db.Conn(ctx)
@@ -97,7 +96,7 @@ func affected(result sql.Result, err error) (int64, error) {
 	return result.RowsAffected()
 }
 
-// sqlDriver implements once.Driver for database/sql.
+// sqlDriver implements tables.OnceDriver for database/sql.
 type sqlDriver struct{ db poolOrConn }
 
 type poolOrConn interface {

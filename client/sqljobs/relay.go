@@ -14,8 +14,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/base/grace"
 	"github.com/carillon-scheduler/carillon/internal/base/panics"
+	"github.com/carillon-scheduler/carillon/internal/base/stopping"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -289,7 +289,7 @@ func (r *Relay) persist(ctx context.Context, message string, step func(context.C
 
 // withGrace returns a context that ends after timeout, or stopGrace after parent.
 func withGrace(parent context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
-	extended, stop := grace.Extend(parent, stopGrace)
+	extended, stop := stopping.WithGrace(parent, stopGrace)
 	ctx, cancel := context.WithTimeout(extended, timeout)
 	return ctx, func() {
 		stop()

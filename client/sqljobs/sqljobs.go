@@ -15,7 +15,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/dialect"
+	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/tables"
 )
 
 // Dialect is a kind of database.
@@ -28,7 +28,7 @@ const (
 	SQLite     Dialect = "sqlite"
 )
 
-var dialects = map[Dialect]*dialect.SQL{PostgreSQL: dialect.PostgreSQL, MySQL: dialect.MySQL, SQLite: dialect.SQLite}
+var dialects = map[Dialect]*tables.SQL{PostgreSQL: tables.PostgreSQL, MySQL: tables.MySQL, SQLite: tables.SQLite}
 
 // IsValid reports whether d is a supported database.
 func (d Dialect) IsValid() bool { return dialects[d] != nil }
@@ -43,7 +43,7 @@ type Execer interface {
 
 // Jobs works with the tables carillon_outbox and carillon_once in one kind of database. It holds no connection.
 type Jobs struct {
-	sql *dialect.SQL
+	sql *tables.SQL
 	// maxPayload is the server's limit.
 	maxPayload int
 }

@@ -6,7 +6,7 @@ import (
 	"database/sql/driver"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/once"
+	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/tables"
 )
 
 // Adapter connects a [Store] to a database library whose transactions have the type Tx. Queries have the database's own
@@ -26,13 +26,13 @@ type Adapter[Tx any] interface {
 type Store[Tx any] struct {
 	jobs    *Jobs
 	adapter Adapter[Tx]
-	records once.Table[Tx]
+	records tables.OnceTable[Tx]
 }
 
 // NewStore returns the Store for the adapter's database. It panics if d is not valid.
 func NewStore[Tx any](d Dialect, adapter Adapter[Tx]) *Store[Tx] {
 	jobs := New(d)
-	return &Store[Tx]{jobs, adapter, once.Table[Tx]{Driver: adapter, SQL: jobs.sql}}
+	return &Store[Tx]{jobs, adapter, tables.OnceTable[Tx]{Driver: adapter, SQL: jobs.sql}}
 }
 
 // WithMaxPayloadBytes returns a copy of s with another payload limit; see [Jobs.WithMaxPayloadBytes].
@@ -53,12 +53,12 @@ func (s *Store[Tx]) EnqueueInSequence(ctx context.Context, tx Tx, key string, jo
 // Once calls f in a transaction that commits at most once for the execution; see [Jobs.Once]. On MySQL, f must return the error of a
 // deadlock immediately, because its later statements would commit by themselves.
 func (s *Store[Tx]) Once(ctx context.Context, e *client.Execution, f func(Tx) ([]byte, error)) ([]byte, error) {
-	return s.records.Run(ctx, once.OfExecution(ctx, e), f)
+	return s.records.Run(ctx, tables.OfExecution(ctx, e), f)
 }
 
 // OnceKey is like [Store.Once] for a business key; see [Jobs.OnceKey].
 func (s *Store[Tx]) OnceKey(ctx context.Context, e *client.Execution, key string, f func(Tx) ([]byte, error)) ([]byte, error) {
-	return s.records.Run(ctx, once.OfKey(e, key), f)
+	return s.records.Run(ctx, tables.OfKey(e, key), f)
 }
 
 // adapted implements Execer.

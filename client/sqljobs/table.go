@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/dialect"
+	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/tables"
 )
 
 // table runs statements on carillon_outbox.
@@ -19,7 +19,7 @@ import (
 // between empty and very large. Text from users is always a parameter.
 type table struct {
 	db  *sql.DB
-	sql *dialect.SQL
+	sql *tables.SQL
 }
 
 // querier is a database or a transaction.
@@ -49,7 +49,7 @@ func (t table) withConn(ctx context.Context, f func(*sql.Conn) error) error {
 		return err
 	}
 	defer conn.Close()
-	if err = f(conn); err != nil && (t.sql != dialect.SQLite || strings.Contains(err.Error(), "readonly")) {
+	if err = f(conn); err != nil && (t.sql != tables.SQLite || strings.Contains(err.Error(), "readonly")) {
 		_ = conn.Raw(func(any) error { return driver.ErrBadConn })
 	}
 	return err
@@ -63,7 +63,7 @@ func (t table) queryPrimary(ctx context.Context, expression string, dest any) er
 		if !isReadOnly {
 			return err
 		}
-		if t.sql == dialect.PostgreSQL { // a pool below database/sql, such as pgxpool, would keep the session
+		if t.sql == tables.PostgreSQL { // a pool below database/sql, such as pgxpool, would keep the session
 			_, _ = conn.ExecContext(ctx, "SELECT pg_terminate_backend(pg_backend_pid())")
 		}
 		return errReadOnly

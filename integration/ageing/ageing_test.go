@@ -12,14 +12,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 )
 
 const (
 	day  = 24 * time.Hour
 	week = 7 * day
 	// warmUpWeeks outlasts the longest retention, which is that of audit records.
-	warmUpWeeks = int(fsm.AuditKeptMS*time.Millisecond/week) + 2
+	warmUpWeeks = int(bound.AuditKeptMS*time.Millisecond/week) + 2
 	yearWeeks   = 52
 	// windowWeeks is the number of weekly samples at each end of the measured year.
 	windowWeeks = 6
@@ -59,8 +59,8 @@ func valuesOf(samples []sample, measure string) (values []int) {
 
 // cachingPackages allocate for bounded caches that this workload is too small to fill, or whose entries expire by the real clock.
 var cachingPackages = []string{
-	"node/dispatch/internal/permits", "fsm/internal/permits", "fsm/internal/executions", // up to 4,096 full token buckets in a shard
-	"node/dispatch/internal/tally", "node/dispatch/internal/ready", // recent starts, and recently polled queues
+	"node/dispatch/internal/shares", "fsm/permits", "fsm/internal/executions", // up to 4,096 full token buckets in a shard
+	"node/dispatch/internal/ready", "node/dispatch/internal/ready", // recent starts, and recently polled queues
 	"store", "node/replica", // rows and log entries
 	"internal/base/h2conn", "client/internal/transport", // recently closed connections; open ones show as goroutines
 }

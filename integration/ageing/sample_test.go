@@ -13,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -59,14 +59,14 @@ func (s *server) countRows(m sample, shard uint32) {
 	}
 }
 
-// kindOf returns the letters of a row's kind and subkind, which are listed in fsm/internal/keys.
+// kindOf returns the letters of a row's kind and subkind, which are listed in fsm/keys.
 func kindOf(key []byte) string {
 	switch key[0] {
-	case fsm.KindSettings:
+	case keys.KindSettings:
 		return string(key[:2]) + " (settings)"
-	case fsm.KindPermit:
+	case keys.KindPermit:
 		return string(key[:2]) + " (permits)"
-	case fsm.KindIdempotency, fsm.KindExtended:
+	case keys.KindIdempotency, keys.KindExtended:
 		return string(key[:2])
 	default:
 		return string(key[:1])

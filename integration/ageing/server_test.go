@@ -14,9 +14,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testnode"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	"github.com/carillon-scheduler/carillon/node"
+	"github.com/carillon-scheduler/carillon/node/testnode"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -38,7 +38,7 @@ var (
 	libraries = paths("client command cron fsm internal node notify proto relay rpc schedule store wheel")
 	// server is the part of the binary that runs serve, work, relay, notify, outbox, tokens and certs. A suite that runs any other
 	// command must add that command's package.
-	server = slices.Concat(libraries, paths("cli/cli.go cli/manifest"), commands(`access cell certificates cmd configfile connection
+	server = slices.Concat(libraries, paths("cli/cli.go cli/internal/manifest"), commands(`access cell certificates cmd configfile connection
 		convert events exit flags input memory notifier otlp outbox output poll serve spelling worker yamlwidth`))
 	// binary is the server and every command.
 	binary = slices.Concat(libraries, paths("bench cli"))

@@ -14,12 +14,12 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
 // releasedRowKinds are the kinds of rows that a single node stores, as rowKind names them, by the level that introduced
-// them. See fsm/internal/keys.
+// them. See fsm/keys.
 var releasedRowKinds = map[int][]string{1: {
 	"m", "j", "b", "r", "l", "h", "a", "d", "k", "e", "w", "p", // meta, job, payload, executions, stop marker, event, task, parked job
 	"t1", "t2", "t3", "t4", "t5", "t7", "t8", // timers; t6 exists only until the leader has computed a cron job's next times
@@ -42,7 +42,7 @@ var releasedRowKinds = map[int][]string{1: {
 	"zf", // figures per task
 }}
 
-// releasedControlKeys are the prefixes of a single node's keys in etcd, by level. See internal/control/etcdplane.
+// releasedControlKeys are the prefixes of a single node's keys in etcd, by level. See control/etcdplane.
 var releasedControlKeys = map[int][]string{
 	1: {"/cluster", "/map", "/s/", "/l/", "/n/", "/live/", "/alloc/node", "/settings/queue/", "/settings/tenant/", "/settings/pause/"},
 	2: {
@@ -64,13 +64,13 @@ func upToLevel(byLevel map[int][]string, level int) (all []string) {
 func rowKind(key []byte) string {
 	kind := string(key[:1])
 	switch key[0] {
-	case fsm.KindIdempotency, fsm.KindSettings, fsm.KindPermit, fsm.KindExtended:
+	case keys.KindIdempotency, keys.KindSettings, keys.KindPermit, keys.KindExtended:
 		return kind + string(key[1])
-	case fsm.KindTimer:
+	case keys.KindTimer:
 		return fmt.Sprint(kind, key[1+8])
-	case fsm.KindExpiry:
+	case keys.KindExpiry:
 		return kind + string(key[1+8])
-	case fsm.KindEnded: // bucket, tenant, job, incarnation, subkind
+	case keys.KindEnded: // bucket, tenant, job, incarnation, subkind
 		return kind + strings.SplitN(string(key[1+4:]), "\x00", 3)[2][8:9]
 	}
 	return kind

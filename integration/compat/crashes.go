@@ -10,7 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/internal/launch"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/store"
@@ -70,7 +70,7 @@ func (r *recorder) recordKilledInSplit(ctx context.Context) error {
 // hasInterruptedRemoval reports whether the store in dir has rows of the first shard, but no replica of it.
 func hasInterruptedRemoval(dir string) (is bool, err error) {
 	err = store.Inspect(filepath.Join(dir, "pebble"), store.Options{}, func(source store.Source) error {
-		_, hasRows := store.NewReader(source, 1).Get([]byte{fsm.KindConfState})
+		_, hasRows := store.NewReader(source, 1).Get([]byte{keys.KindConfState})
 		_, exists, err := replica.Load(source, 1)
 		is = hasRows && !exists
 		return err

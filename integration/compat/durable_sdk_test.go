@@ -14,7 +14,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/durable"
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 )
 
 // work runs a worker of the current Go SDK on a queue until each of the jobs has ended an attempt other than by a suspension.
@@ -77,7 +77,7 @@ func resumeFixtureJob(ctx context.Context, e *client.Execution) (result []byte, 
 
 func TestTheCurrentSDKResumesTheJournalsOfARelease(t *testing.T) {
 	withCurrentBinary(t, 4, func(t *testing.T, f *fixture) {
-		for levelFlag, level := range map[string]int{keepLevel: fsm.BaseLevel, raiseLevel: fsm.MaxLevel} {
+		for levelFlag, level := range map[string]int{keepLevel: bound.BaseLevel, raiseLevel: bound.MaxLevel} {
 			must(t, f.serve(t.Context(), unpackFixture(t, f, stoppedArchive), fixtureEnd, syscall.SIGTERM, func(s *server) {
 				awaitLevel(s, level)
 				complete(s, openLease(f, "durable"), `"succeeded": {}`)

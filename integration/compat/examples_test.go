@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 )
 
 // These tests run the examples of the last release's manual with the current server and SDKs. They need Python with pytest and Django,
@@ -63,7 +63,7 @@ func exists(path string) bool {
 func runIn(t *testing.T, dir, program string, args ...string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), program, args...)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "CARILLON_BINARY="+testbinary.Path(t))
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "CARILLON_BINARY="+testserver.Binary(t))
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %v\n%s", cmd, err, out)
 	}
@@ -78,7 +78,7 @@ func TestReleasedShellExamplesStillWork(t *testing.T) {
 		t.Fatal("no examples are recorded")
 	}
 	for _, page := range pages {
-		if _, err := page.run(t.Context(), testbinary.Path(t)); err != nil {
+		if _, err := page.run(t.Context(), testserver.Binary(t)); err != nil {
 			t.Error(err)
 		}
 	}

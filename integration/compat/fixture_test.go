@@ -11,12 +11,12 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 )
 
 func TestMain(m *testing.M) {
-	defer testbinary.Remove()
+	defer testserver.RemoveBinaries()
 	m.Run()
 }
 
@@ -56,7 +56,7 @@ func withCurrentBinary(t *testing.T, fromLevel int, test func(*testing.T, *fixtu
 		t.Skip("starts server processes")
 	}
 	forEachRelease(t, fromLevel, func(t *testing.T, f *fixture) {
-		f.binary = testbinary.Path(t)
+		f.binary = testserver.Binary(t)
 		test(t, f)
 	})
 }
@@ -83,9 +83,9 @@ func expectWhole(t *testing.T, f *fixture, archive string, raise bool, flags ...
 		}
 	}, append(flags, keepLevel)...))
 
-	want, levelFlag := fsm.BaseLevel, keepLevel
+	want, levelFlag := bound.BaseLevel, keepLevel
 	if raise {
-		want, levelFlag = fsm.MaxLevel, raiseLevel
+		want, levelFlag = bound.MaxLevel, raiseLevel
 	}
 	must(t, f.serve(t.Context(), dir, fixtureEnd, syscall.SIGTERM, func(s *server) {
 		awaitLevel(s, want)
@@ -94,7 +94,7 @@ func expectWhole(t *testing.T, f *fixture, archive string, raise bool, flags ...
 	}, append(flags, levelFlag)...))
 }
 
-// keepLevel keeps a server at fsm.BaseLevel, and from raising its level in the middle of a slow test.
+// keepLevel keeps a server at bound.BaseLevel, and from raising its level in the middle of a slow test.
 const keepLevel = "--raise-level-after=24h"
 
 const raiseLevel = "--raise-level-after=1s"
@@ -107,7 +107,7 @@ func awaitLevel(s *server, want int) {
 func afterUpgrade(t *testing.T, f *fixture, script func(*server), flags ...string) {
 	t.Helper()
 	must(t, f.serve(t.Context(), unpackFixture(t, f, stoppedArchive), fixtureEnd, syscall.SIGTERM, func(s *server) {
-		awaitLevel(s, fsm.MaxLevel)
+		awaitLevel(s, bound.MaxLevel)
 		script(s)
 	}, append(flags, raiseLevel)...))
 }

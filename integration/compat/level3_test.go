@@ -5,7 +5,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 )
 
 func unpackContinuousBackup(t *testing.T, f *fixture) *continuousBackup {
@@ -28,7 +28,7 @@ func TestUpgradedNodeContinuesTheHistoryOfItsArchive(t *testing.T) {
 		const later = "2025-01-06T10:16:00Z"
 		backup, restored := unpackContinuousBackup(t, f), t.TempDir()
 		must(t, f.serve(t.Context(), unpackFixture(t, f, killedArchive), fixtureEnd, syscall.SIGTERM, func(s *server) {
-			awaitLevel(s, fsm.MaxLevel)
+			awaitLevel(s, bound.MaxLevel)
 			createJob(s, "after-upgrade", "mail", `"schedule": {"delay": "3600s"}`)
 			advance(s, later)
 			if history := awaitArchived(s); history != f.ArchiveHistory {

@@ -5,6 +5,6 @@ import globals from "globals";
 // The patterns are relative to the repository's root, where `npm run lint` runs ESLint.
 export default defineConfig(
   eslint.configs.recommended,
-  { files: ["internal/console/static/*.js"], languageOptions: { globals: globals.browser } },
+  { files: ["console/static/*.js"], languageOptions: { globals: globals.browser } },
   { files: ["integration/console/*.js"], languageOptions: { globals: { ...globals.node, ...globals.browser } } },
 );

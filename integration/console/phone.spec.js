@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { PHONE, expect, findOverflow, test, unfoldFilters } from "./fixtures.js";
 
-const routes = readFileSync(new URL("../../internal/console/routes.go", import.meta.url), "utf8");
+const routes = readFileSync(new URL("../../console/routes.go", import.meta.url), "utf8");
 const PAGES = Array.from(routes.matchAll(/"([\w-]*)":\s+\{page:/g), ([, name]) => name);
 /** These respond with a file or a redirect. */
 const NOT_PAGES = ["download", "journal-download", "oidc-start", "oidc-callback"];

@@ -23,9 +23,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
 	"github.com/carillon-scheduler/carillon/internal/launch"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 )
 
@@ -69,7 +68,7 @@ type engine struct {
 }
 
 func TestMain(m *testing.M) {
-	defer testbinary.Remove()
+	defer testserver.RemoveBinaries()
 	m.Run()
 }
 
@@ -100,12 +99,12 @@ func output(t *testing.T, cmd *exec.Cmd) string {
 
 // newEngine prepares the binary and the credentials for containers with these DNS names.
 func newEngine(t *testing.T, hosts ...string) *engine {
-	e := &engine{t: t, dir: must(os.MkdirTemp("", "carillon-deploy-")), port: fmt.Sprint(":", must(freeport.Range(1))), hosts: hosts}
+	e := &engine{t: t, dir: must(os.MkdirTemp("", "carillon-deploy-")), port: fmt.Sprint(":", must(launch.FreePorts(1))), hosts: hosts}
 	t.Cleanup(func() { check(t, os.RemoveAll(e.dir)) })
 	check(t, os.Chmod(e.dir, 0o755))
 	// The containers' user may not be able to reach the original. A separate process copies it, because the child of a parallel test
 	// could inherit the open file, which then cannot be executed.
-	output(t, exec.Command("install", "-m", "755", testbinary.Path(t), e.path("carillon")))
+	output(t, exec.Command("install", "-m", "755", testserver.Binary(t), e.path("carillon")))
 	var addresses []string
 	for _, host := range hosts {
 		addresses = append(addresses, e.outerIP(host), e.innerIP(host))

@@ -18,7 +18,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 )
@@ -48,7 +47,7 @@ func enterSandbox(t *testing.T) string {
 	cmd := exec.Command(os.Args[0], os.Args[1:]...)
 	cmd.Env = []string{
 		sandboxVariable + "=" + dir, "HOME=" + dir, "KUBECONFIG=" + dir + "/kubeconfig", "PATH=" + os.Getenv("PATH"),
-		"CARILLON_TEST_BINARY=" + testbinary.Path(t), releaseVariable + "=" + os.Getenv(releaseVariable),
+		"CARILLON_TEST_BINARY=" + testserver.Binary(t), releaseVariable + "=" + os.Getenv(releaseVariable),
 	}
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{
@@ -78,7 +77,7 @@ type controlPlane struct {
 
 // certify creates ca.pem, server.pem and server-key.pem in dir, and returns the configuration of a client that trusts them.
 func certify(t *testing.T, dir, host string) *tls.Config {
-	output(t, exec.Command(testbinary.Path(t), "certs", "create", "--dir", dir, "--host", host))
+	output(t, exec.Command(testserver.Binary(t), "certs", "create", "--dir", dir, "--host", host))
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(must(os.ReadFile(dir + "/ca.pem")))
 	return &tls.Config{RootCAs: roots}

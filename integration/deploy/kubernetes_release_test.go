@@ -19,8 +19,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 )
 
 const (
@@ -59,7 +59,7 @@ func newInstallation(t *testing.T, plane *controlPlane, namespace string) *insta
 	in.run(credentials)
 	in.run("kubectl create secret tls carillon-tls --cert server.pem --key server-key.pem")
 
-	images := map[string]string{"carillon:local": testbinary.Path(t), "carillon:released": os.Getenv(releaseVariable) + "/carillon"}
+	images := map[string]string{"carillon:local": testserver.Binary(t), "carillon:released": os.Getenv(releaseVariable) + "/carillon"}
 	in.kubelet = &kubelet{t: t, api: in.api, runtime: &podRuntime{api: in.api, dir: in.dir, namespace: namespace, images: images}}
 	in.endpoints.Store(new([]string))
 	turn := 0
@@ -109,7 +109,7 @@ func (in *installation) command(line string) *exec.Cmd {
 		words[i] = paths.Replace(words[i])
 	}
 	if words[0] == "carillon" {
-		words[0] = testbinary.Path(in.t)
+		words[0] = testserver.Binary(in.t)
 		words = append(words, "--addr", podIP("carillon-0")+port, "--tls-ca=ca.pem", "--token-file=admin-token", "--timeout", timeout.String())
 	} else {
 		words = append(words, "--kubeconfig", in.plane.dir+"/kubeconfig", "--namespace", in.namespace)
@@ -156,7 +156,7 @@ func (in *installation) awaitNewestLevel() {
 		res, err := client.Do(req)
 		check(in.t, err)
 		defer res.Body.Close()
-		return strings.Contains(string(must(io.ReadAll(res.Body))), fmt.Sprintf("\ncarillon_level %d\n", fsm.MaxLevel))
+		return strings.Contains(string(must(io.ReadAll(res.Body))), fmt.Sprintf("\ncarillon_level %d\n", bound.MaxLevel))
 	})
 }
 

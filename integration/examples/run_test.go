@@ -14,13 +14,12 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/launch"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 )
 
 func TestMain(m *testing.M) {
-	defer testbinary.Remove()
+	defer testserver.RemoveBinaries()
 	defer testdb.Stop()
 	m.Run()
 }
@@ -45,7 +44,7 @@ func start(t *testing.T, example string, environment ...string) *run {
 	r.must(err)
 	_, port, _ := strings.Cut(r.address, ":")
 	cmd.Env = append(os.Environ(), "DATABASE_URL=", "CARILLON_ADDR=", "SKIP_INSTALL=1", "PORT="+port, "TMPDIR="+r.tempDir,
-		"PYTHONPATH="+sdk, "CARILLON_BINARY="+testbinary.Path(t))
+		"PYTHONPATH="+sdk, "CARILLON_BINARY="+testserver.Binary(t))
 	cmd.Env = append(cmd.Env, environment...)
 	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = log, log, &syscall.SysProcAttr{Setpgid: true}
 	r.process, err = launch.Start(cmd)

@@ -14,8 +14,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/base/dburl"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -78,7 +78,7 @@ func (s shop) server() string { return s.printed(`server +\|.*?(127\.0\.0\.1:[1-
 
 func (s shop) carillon(args ...string) string {
 	s.Helper()
-	output, err := exec.Command(testbinary.Path(s.T), append(args, "--addr", s.server())...).CombinedOutput()
+	output, err := exec.Command(testserver.Binary(s.T), append(args, "--addr", s.server())...).CombinedOutput()
 	if err != nil {
 		s.Fatalf("carillon %s: %v\n%s", args, err, output)
 	}

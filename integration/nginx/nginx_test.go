@@ -21,7 +21,6 @@ import (
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
 	"github.com/carillon-scheduler/carillon/internal/launch"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -29,7 +28,7 @@ import (
 const hangTimeout = 3 * time.Minute
 
 func TestMain(m *testing.M) {
-	defer testbinary.Remove()
+	defer testserver.RemoveBinaries()
 	m.Run()
 }
 
@@ -51,7 +50,7 @@ type site struct {
 func eachSite(t *testing.T, test func(*site)) {
 	for _, scheme := range []string{"http", "https"} {
 		t.Run(scheme, func(t *testing.T) {
-			s := &site{T: t, binary: testbinary.Path(t), dir: t.TempDir(), token: rand.Text()}
+			s := &site{T: t, binary: testserver.Binary(t), dir: t.TempDir(), token: rand.Text()}
 			ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 			defer cancel()
 			s.ctx = ctx

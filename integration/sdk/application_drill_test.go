@@ -18,7 +18,6 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/base/dburl"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -29,7 +28,7 @@ import (
 func TestApplicationDrill(t *testing.T) {
 	defer testdb.Stop()
 	bin := t.TempDir()
-	check(t, os.Symlink(testbinary.Path(t), filepath.Join(bin, "carillon")))
+	check(t, os.Symlink(testserver.Binary(t), filepath.Join(bin, "carillon")))
 	for _, app := range applications {
 		t.Run(app.name, func(t *testing.T) {
 			nodes, servers := startCluster(t)

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 )
 
@@ -43,7 +43,7 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
-	defer testbinary.Remove()
+	defer testserver.RemoveBinaries()
 	m.Run()
 }
 

@@ -15,7 +15,6 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/base/dburl"
 	"github.com/carillon-scheduler/carillon/internal/launch"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -161,7 +160,7 @@ func (d *orderDrill) killLeader(resume func()) {
 // split repeats the command, because a cluster refuses it while a replica catches up.
 func (d *orderDrill) split(resume func()) {
 	await(d.t, "shard 1 is split", func() bool {
-		output, err := exec.Command(testbinary.Path(d.t), "cluster", "split", "1", "--addr", d.nodes[0]).CombinedOutput()
+		output, err := exec.Command(testserver.Binary(d.t), "cluster", "split", "1", "--addr", d.nodes[0]).CombinedOutput()
 		d.t.Log(strings.TrimSpace(string(output)))
 		return err == nil
 	})

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/api/failoverepoch"
+	"github.com/carillon-scheduler/carillon/internal/api/routing"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -308,8 +308,8 @@ func failoverEpoch(s scene) {
 	announced.Store(new(""))
 	f := newFault(claim, exchange, complete)
 	f.handle = func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
-		sent.Store(new(r.Header.Get(failoverepoch.Header)))
-		w.Header().Set(failoverepoch.Header, *announced.Load())
+		sent.Store(new(r.Header.Get(routing.FailoverHeader)))
+		w.Header().Set(routing.FailoverHeader, *announced.Load())
 		forward.ServeHTTP(w, r)
 	}
 	worker := s.startWorker(1, f)

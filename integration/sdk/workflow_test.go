@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -76,7 +76,7 @@ func TestANightlyWorkflowSurvivesALeadersDeathAndResumesAfterARequeue(t *testing
 
 	lister := languageNamed("go").work(t, address, "go", 1, time.Hour)
 	charger := languageNamed("python").work(t, address, "python", accounts, time.Hour)
-	startCommand(t, exec.Command(testbinary.Path(t), "work", "--addr", address, "--queue", "shell", "--",
+	startCommand(t, exec.Command(testserver.Binary(t), "work", "--addr", address, "--queue", "shell", "--",
 		"sh", "-c", `echo "charged $(cat)" | tee -a "$0"`, reports))
 	run, err := o.client.TriggerJob(t.Context(), &carillonv1.TriggerJobRequest{Id: "nightly"})
 	check(t, err)
@@ -125,7 +125,7 @@ func languageNamed(name string) language {
 
 func runCLI(t *testing.T, address string, args ...string) {
 	t.Helper()
-	cmd := exec.Command(testbinary.Path(t), append(args, "--addr", address, "--timeout", hangTimeout.String())...)
+	cmd := exec.Command(testserver.Binary(t), append(args, "--addr", address, "--timeout", hangTimeout.String())...)
 	if output, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v\n%s", cmd, err, output)
 	}
@@ -142,7 +142,7 @@ func (p *process) expectEvents(name string, want ...string) {
 // leaderOf returns the name of the node that leads a job's shard.
 func (o observer) leaderOf(id string) (leader string) {
 	o.t.Helper()
-	slot := uint32(fsm.Slot("default", id))
+	slot := uint32(keys.Slot("default", id))
 	await(o.t, "the job's shard has a leader", func() bool {
 		cluster, err := o.client.GetCluster(o.t.Context(), &carillonv1.GetClusterRequest{})
 		check(o.t, err)

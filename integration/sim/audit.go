@@ -4,8 +4,9 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -34,9 +35,9 @@ func (in *entry) audited(cmd *storagev1.PutAudit) {
 }
 
 // checkAudit checks A1: a shard has each of its audit records once, with the first outcome and the highest count.
-func (c *cluster) checkAudit(shard uint32, rows fsm.Reader) {
+func (c *cluster) checkAudit(shard uint32, rows rows.Reader) {
 	want, found := c.model.shards[shard].audit, 0
-	err := fsm.ScanAudit(rows, []byte{fsm.KindAudit}, []byte{fsm.KindAudit + 1}, func(_ []byte, r *storagev1.AuditRecord) bool {
+	err := query.ScanAudit(rows, []byte{keys.KindAudit}, []byte{keys.KindAudit + 1}, func(_ []byte, r *storagev1.AuditRecord) bool {
 		if found++; want[string(r.Id)] != (auditRecord{r.Outcome, r.Count}) {
 			c.fail("A1: shard %d has the audit record {%v}, want %+v", shard, r, want[string(r.Id)])
 		}

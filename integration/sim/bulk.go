@@ -7,8 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -46,13 +47,13 @@ type filterTask struct {
 	// jobs are the ids of the jobs that it must delete, and executions those that it must cancel. A job that changes after the
 	// start is exempt, because it may no longer match.
 	jobs       []string
-	executions []fsm.Identity
+	executions []keys.Identity
 	// spared are the ids of the jobs that it must leave alone.
 	spared []string
 }
 
 // taskStarted records what a new filter task has to do, from the rows after its entry.
-func (in *entry) taskStarted(cmd *storagev1.StartTask, rows fsm.Reader) {
+func (in *entry) taskStarted(cmd *storagev1.StartTask, r rows.Reader) {
 	deletes := cmd.GetKind() == storagev1.TaskKind_TASK_KIND_DELETE_JOBS
 	if !deletes && cmd.GetKind() != storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS || in.s.tasks[cmd.Id] != nil {
 		return
@@ -63,7 +64,7 @@ func (in *entry) taskStarted(cmd *storagev1.StartTask, rows fsm.Reader) {
 		return
 	}
 	for _, id := range slices.Sorted(maps.Keys(in.s.jobs)) {
-		switch j := fsm.ReadJob(rows, f.Tenant, id); {
+		switch j := rows.ReadJob(r, f.Tenant, id); {
 		case !t.matches(id, j), deletes && f.Queue != "" && f.Queue != cmp.Or(j.Template.GetQueue(), j.Queue):
 			t.spared = append(t.spared, id)
 		case deletes:
@@ -71,9 +72,9 @@ func (in *entry) taskStarted(cmd *storagev1.StartTask, rows fsm.Reader) {
 		}
 	}
 	if !deletes {
-		found, _ := fsm.ListExecutions(rows, &storagev1.Selection{Tenant: f.Tenant, Queue: f.Queue}, nil, math.MaxInt32, math.MaxInt32)
+		found, _ := query.ListExecutions(r, &storagev1.Selection{Tenant: f.Tenant, Queue: f.Queue}, nil, math.MaxInt32, math.MaxInt32)
 		for _, e := range found {
-			id, j := fsm.IdentityOf(e), fsm.ReadJob(rows, e.Tenant, e.JobId)
+			id, j := keys.IdentityOf(e), rows.ReadJob(r, e.Tenant, e.JobId)
 			x := in.s.executions[id]
 			if (x == nil || x.ended == 0 && x.createdIn < in.number) && t.matches(e.JobId, j) && j.Incarnation == e.Incarnation && !isCleanup(id) {
 				t.executions = append(t.executions, id)

@@ -10,12 +10,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
-
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // Cases from the field that are about amounts and sizes.
@@ -78,9 +80,9 @@ func TestCaseW7BytesAsTheyAre(t *testing.T) {
 				s.t.Errorf("a NUL in %s: %+v", bad.field, r)
 			}
 		}
-		body := bytes.Repeat([]byte("\x00\xff\xc3\x28"), fsm.MaxResultBytes/4)
+		body := bytes.Repeat([]byte("\x00\xff\xc3\x28"), bound.MaxResultBytes/4)
 		j := s.create("j", s.due(), func(item *storagev1.CreateJob) { longLease(item); item.Template.Payload = body })
-		finish := func(e *storagev1.Execution, result []byte) *fsm.Refusal {
+		finish := func(e *storagev1.Execution, result []byte) *result.Refusal {
 			cmd := completions([]*storagev1.Execution{e}, storagev1.Outcome_OUTCOME_SUCCEEDED)
 			cmd.Completions.Items[0].Result = result
 			return s.ask(j.shard, cmd).Items[0].Refusal
@@ -90,14 +92,14 @@ func TestCaseW7BytesAsTheyAre(t *testing.T) {
 		}
 		s.crashLeader(j.shard)
 		e := s.lease("b")
-		payload, _ := s.leader(j.shard).rows(j.shard).Get(fsm.BlobKey(e.Tenant, e.JobId, e.Incarnation, e.Template.BlobVersion))
+		payload, _ := s.leader(j.shard).rows(j.shard).Get(keys.Blob(e.Tenant, e.JobId, e.Incarnation, e.Template.BlobVersion))
 		if !bytes.Equal(payload, body) || e.Attempt != 2 || !strings.Contains(e.Error, "result") {
 			s.t.Errorf("attempt %d, after %q, has a payload of %d bytes", e.Attempt, e.Error, len(payload))
 		}
 		if r := finish(e, body); r != nil {
 			s.t.Fatalf("a result at the limit: %+v", r)
 		}
-		if ended, _, _ := fsm.Find(s.leader(j.shard).rows(j.shard), fsm.ExecutionID(e)); !bytes.Equal(ended.GetResult(), body) {
+		if ended, _, _ := query.Find(s.leader(j.shard).rows(j.shard), keys.ExecutionID(e)); !bytes.Equal(ended.GetResult(), body) {
 			s.t.Errorf("the result came back as %d other bytes", len(ended.GetResult()))
 		}
 	})
@@ -118,7 +120,7 @@ func TestCaseW8ManyDeadLetters(t *testing.T) {
 			for first := true; first || cursor != nil; first = false {
 				s.ask(shard, &storagev1.Command{Housekeep: &storagev1.Housekeep{}})
 				s.until("every shard is led", s.led)
-				page, cursor = fsm.ListExecutions(s.leader(shard).rows(shard), &storagev1.Selection{Tenant: tenants[0], States: []storagev1.ExecutionState{storagev1.ExecutionState_EXECUTION_STATE_DEAD}}, cursor, 700, n)
+				page, cursor = query.ListExecutions(s.leader(shard).rows(shard), &storagev1.Selection{Tenant: tenants[0], States: []storagev1.ExecutionState{storagev1.ExecutionState_EXECUTION_STATE_DEAD}}, cursor, 700, n)
 				for _, e := range page {
 					listed++
 					seen[e.JobId] = true
@@ -192,7 +194,7 @@ func (s *script) createMany(n int, edit func(i int, item *storagev1.CreateJob)) 
 	}
 	before := s.report.Counts[Created]
 	for _, shard := range s.shardIDs() {
-		for batch := range slices.Chunk(items[shard], fsm.MaxBatch) {
+		for batch := range slices.Chunk(items[shard], bound.MaxBatch) {
 			s.ask(shard, &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: batch}})
 		}
 	}
@@ -219,7 +221,7 @@ func (s *script) gang(most int, outcome storagev1.Outcome) *gang {
 		}
 		for _, shard := range s.shardIDs() {
 			if len(of[shard]) > 0 {
-				s.crew.ask(shard, func(*node) *storagev1.Command { return completions(of[shard], outcome) }, func(fsm.Result) {})
+				s.crew.ask(shard, func(*node) *storagev1.Command { return completions(of[shard], outcome) }, func(result.Result) {})
 			}
 		}
 	}

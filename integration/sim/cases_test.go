@@ -4,12 +4,13 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
-
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // Cases from the field, each under several seeds.
@@ -21,7 +22,7 @@ func TestCaseW1DeadWorker(t *testing.T) {
 		first := s.lease("a")
 		since := s.now
 		second := s.lease("b")
-		if fsm.ExecutionID(second) != fsm.ExecutionID(first) || second.Fencing <= first.Fencing {
+		if keys.ExecutionID(second) != keys.ExecutionID(first) || second.Fencing <= first.Fencing {
 			s.t.Errorf("after %v came %v", first, second)
 		}
 		if passed := (s.now - since) / millisecond; passed > leaseMS+1000 {
@@ -40,7 +41,7 @@ func TestCaseW2FrozenWorker(t *testing.T) {
 		s.create("j", s.due(), asItIs)
 		first := s.lease("a")
 		second := s.lease("b")
-		if r := s.complete(first).Refusal; r == nil || r.Code != fsm.FailedPrecondition {
+		if r := s.complete(first).Refusal; r == nil || r.Code != result.FailedPrecondition {
 			s.t.Errorf("the first one's completion: %+v", r)
 		}
 		if s.beat(first).Refusal == nil {
@@ -79,7 +80,7 @@ func TestCaseW4Cancelled(t *testing.T) {
 		j := s.create("j", s.due(), longLease)
 		e := s.lease("a")
 		if r := s.ask(j.shard, &storagev1.Command{CancelExecution: &storagev1.CancelExecution{
-			ExecutionId: fsm.ExecutionID(e), Hint: fsm.LeasedKey(e.Fencing),
+			ExecutionId: keys.ExecutionID(e), Hint: keys.Leased(e.Fencing),
 		}}); r.Refusal != nil {
 			s.t.Fatalf("cancel: %+v", r.Refusal)
 		}
@@ -104,7 +105,7 @@ func TestCaseW5CreateMadeAgain(t *testing.T) {
 		longLease(item)
 		shardID := s.shardOf(item.Tenant, item.JobId)
 		leader := s.leader(shardID)
-		leader.core.Propose(shard.Command{Shard: shardID, Done: func(fsm.Result, error) {}, Command: &storagev1.Command{
+		leader.core.Propose(shard.Command{Shard: shardID, Done: func(result.Result, error) {}, Command: &storagev1.Command{
 			CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{item.CloneVT()}},
 		}})
 		leader.poke()
@@ -116,7 +117,7 @@ func TestCaseW5CreateMadeAgain(t *testing.T) {
 			}
 			other := item.CloneVT()
 			other.Hash = []byte("another body")
-			if r := s.made(other).Refusal; r == nil || r.Code != fsm.AlreadyExists {
+			if r := s.made(other).Refusal; r == nil || r.Code != result.AlreadyExists {
 				s.t.Errorf("%s, with another body: %+v", when, r)
 			}
 		}
@@ -143,7 +144,7 @@ func TestCaseW10NoMoreThanThereIs(t *testing.T) {
 			s.worker(fmt.Sprintf("w%d", i), func(got []*storagev1.Execution) {
 				for _, e := range got {
 					leases++
-					executions[fsm.ExecutionID(e)] = true
+					executions[keys.ExecutionID(e)] = true
 				}
 			})
 		}
@@ -251,7 +252,7 @@ func TestCaseStandstillEndsNoLease(t *testing.T) {
 			}
 		}
 		s.succeeded(living)
-		if again == nil || fsm.ExecutionID(again) != fsm.ExecutionID(dead) || after < lease-millisecond || after > lease+second {
+		if again == nil || keys.ExecutionID(again) != keys.ExecutionID(dead) || after < lease-millisecond || after > lease+second {
 			s.t.Errorf("%d ms after the standstill %v was leased; want the dead worker's, one lease after it", after/millisecond, again)
 		}
 		if lost, left := s.report.Counts[LeaseLost], s.model.unfinished(); lost != 1 || left != "" {
@@ -374,7 +375,7 @@ func TestCaseR6StoppedAtWork(t *testing.T) {
 				s.t.Errorf("%s began after its job was deleted", id)
 			}
 		}
-		v, there := fsm.GetJob(s.leader(gone.shard).rows(gone.shard), gone.tenant, gone.id)
+		v, there := query.GetJob(s.leader(gone.shard).rows(gone.shard), gone.tenant, gone.id)
 		if there && v.State != storagev1.JobState_JOB_STATE_DELETED {
 			s.t.Error("the job is there again")
 		}
@@ -389,7 +390,7 @@ func TestCaseRateIsKeptAndUsed(t *testing.T) {
 		s.until("all shards have the limit", func() bool { return s.crew.pausing == 0 })
 		made := 0
 		for _, shard := range s.shardIDs() {
-			s.crew.createMany("j", shard, each, []string{""}, func(fsm.Result) { made += each })
+			s.crew.createMany("j", shard, each, []string{""}, func(result.Result) { made += each })
 		}
 		all := each * len(s.shardIDs())
 		s.until("all are made", func() bool { return made == all })

@@ -1,14 +1,14 @@
 package sim
 
 import (
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // counted wraps next so that it increments the counter kind if the command was accepted.
-func counted(c *cluster, kind Kind, next func(fsm.Result)) func(fsm.Result) {
-	return func(r fsm.Result) {
+func counted(c *cluster, kind Kind, next func(result.Result)) func(result.Result) {
+	return func(r result.Result) {
 		if r.Refusal == nil {
 			c.count(kind)
 		}
@@ -42,7 +42,7 @@ func (w *crew) backfill(j job) func(*node) *storagev1.Command {
 	w.lastBackfill = b
 	return func(n *node) *storagev1.Command {
 		b := b.CloneVT()
-		if v, ok := fsm.GetJob(n.rows(c.home(j)), j.tenant, j.id); ok {
+		if v, ok := query.GetJob(n.rows(c.home(j)), j.tenant, j.id); ok {
 			b.ExpectedVersion = v.Job.Version
 		}
 		return &storagev1.Command{StartBackfill: b}

@@ -6,12 +6,14 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/replica"
-	"github.com/carillon-scheduler/carillon/store"
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/node/replica"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // checks holds the state for checking the replication invariants, which must hold after every event. Their numbers are those
@@ -263,7 +265,7 @@ func (k *checks) installed(n *node, shard uint32) {
 	}
 	k.compare(n, shard, r.Applied)
 	rows := 0
-	n.rows(shard).Scan([]byte{fsm.KindLog}, []byte{fsm.KindLog + 1}, func([]byte, []byte) bool {
+	n.rows(shard).Scan([]byte{keys.KindLog}, []byte{keys.KindLog + 1}, func([]byte, []byte) bool {
 		rows++
 		return true
 	})
@@ -298,7 +300,7 @@ type formerConf struct {
 
 // acknowledged checks R5: when a command is acknowledged, its entry is synced on a majority of the configuration that committed it.
 // That is the one from before or after the current loop iteration, unless the entry was still waiting to be applied at a change.
-func (k *checks) acknowledged(n *node, shard uint32, cmd *storagev1.Command, result fsm.Result, err error) {
+func (k *checks) acknowledged(n *node, shard uint32, cmd *storagev1.Command, result result.Result, err error) {
 	if err != nil || isSealed(result) { // a sealed shard refuses commands without an entry
 		return
 	}
@@ -345,10 +347,10 @@ func sumRows(engine *store.Memory, shard uint32) (uint64, error) {
 	return hashRows(rows), rows.Err()
 }
 
-func hashRows(rows fsm.Reader) uint64 {
+func hashRows(rows rows.Reader) uint64 {
 	var h xxhash.Digest
 	h.Reset()
-	rows.Scan([]byte{fsm.KindTruncated + 1}, nil, func(key, value []byte) bool {
+	rows.Scan([]byte{keys.KindTruncated + 1}, nil, func(key, value []byte) bool {
 		_, _ = h.Write(key)   // never fails
 		_, _ = h.Write(value) // never fails
 		return true

@@ -3,8 +3,7 @@ package sim
 import (
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -32,7 +31,7 @@ type leaseID struct {
 	token uint64
 }
 
-func leaseOf(e *storagev1.Execution) leaseID { return leaseID{fsm.Slot(e.Tenant, e.JobId), e.Fencing} }
+func leaseOf(e *storagev1.Execution) leaseID { return leaseID{keys.Slot(e.Tenant, e.JobId), e.Fencing} }
 
 func (l claimLedger) of(claimID string) *claimRecord {
 	if l[claimID] == nil {

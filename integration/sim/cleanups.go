@@ -4,7 +4,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -21,7 +23,7 @@ func (w *crew) planCancellation(item *storagev1.CreateJob) {
 	j, skips := job{c.shardOf(item.Tenant, item.JobId), item.Tenant, item.JobId}, c.rng.IntN(8) == 0
 	c.after(c.between(second, 4*second), func() {
 		w.askAbout(j, func(n *node) *storagev1.Command {
-			found, _ := fsm.FindOneShot(n.rows(c.home(j)), j.tenant, j.id)
+			found, _ := query.FindOneShot(n.rows(c.home(j)), j.tenant, j.id)
 			id := found.ID.String()
 			return withHint(n, c.home(j), id, func(hint []byte) *storagev1.Command {
 				return &storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: id, Hint: hint, SkipCleanup: skips}}
@@ -41,7 +43,7 @@ func (w *crew) cleanupStages() [][]*storagev1.JournalWrite {
 }
 
 // isCleaningUp reports whether the latest lease of an execution was for a cleanup.
-func (m *model) isCleaningUp(id fsm.Identity) bool {
+func (m *model) isCleaningUp(id keys.Identity) bool {
 	return strings.HasPrefix(id.JobID, durablePrefix) && m.journalOf(id).lease.GetCleanup() != nil
 }
 
@@ -54,7 +56,7 @@ func (in *entry) checkCleanupLease(j *journalModel) {
 		}
 		return
 	}
-	hasEntry := slices.ContainsFunc(fsm.ReadJournal(in.rows, j.lease), func(x *storagev1.JournalEntry) bool {
+	hasEntry := slices.ContainsFunc(query.ReadJournal(in.rows, j.lease), func(x *storagev1.JournalEntry) bool {
 		return x.Kind == storagev1.JournalKind_JOURNAL_KIND_CANCELLATION && x.DeadlineMs == cleanup.DeadlineMs
 	})
 	if !hasEntry || in.stampMS >= cleanup.DeadlineMs {
@@ -91,7 +93,7 @@ func (in *entry) childEvent(ev *storagev1.Event) {
 	case ev.Type == storagev1.EventType_EVENT_TYPE_SUCCEEDED, ev.Type == storagev1.EventType_EVENT_TYPE_CANCELLED:
 		in.childEnded(identityOf(ev))
 	case ev.Type == storagev1.EventType_EVENT_TYPE_REQUEUED:
-		if parent := fsm.ReadJob(in.rows, ev.Tenant, ev.JobId).GetParent(); parent != nil {
+		if parent := rows.ReadJob(in.rows, ev.Tenant, ev.JobId).GetParent(); parent != nil {
 			in.requeued(in.journal(parent.ExecutionId))
 			in.countRejoined(identityOf(ev))
 		}
@@ -99,12 +101,12 @@ func (in *entry) childEvent(ev *storagev1.Event) {
 }
 
 // childEnded checks J4 for a child that has not lost a race: the success of its parent does not cancel it.
-func (in *entry) childEnded(id fsm.Identity) {
-	e, _, _ := fsm.Find(in.rows, id.String())
+func (in *entry) childEnded(id keys.Identity) {
+	e, _, _ := query.Find(in.rows, id.String())
 	if e.GetParent().GetName() != outlivingChild || in.c.cfg.Restore {
 		return
 	}
-	parent, _, _ := fsm.Find(in.rows, e.Parent.ExecutionId)
+	parent, _, _ := query.Find(in.rows, e.Parent.ExecutionId)
 	switch {
 	case parent.GetState() != storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED:
 	case e.State == storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED:
@@ -115,8 +117,8 @@ func (in *entry) childEnded(id fsm.Identity) {
 }
 
 // countRejoined counts a requeued child that reports to its parent again. A restore leaves dead letters that have never reported.
-func (in *entry) countRejoined(id fsm.Identity) {
-	if e, _, _ := fsm.Find(in.rows, id.String()); e.GetParent() != nil && !e.Parent.Reported && !in.c.cfg.Restore {
+func (in *entry) countRejoined(id keys.Identity) {
+	if e, _, _ := query.Find(in.rows, id.String()); e.GetParent() != nil && !e.Parent.Reported && !in.c.cfg.Restore {
 		in.c.count(childRejoined)
 	}
 }
@@ -133,7 +135,7 @@ func (in *entry) requeued(j *journalModel) {
 // rejoined is the part of requeued that also follows the end of an attempt, during which a child may have been requeued.
 func (in *entry) rejoined(j *journalModel) {
 	j.lease.HasJournal = true
-	for _, x := range fsm.ReadJournal(in.rows, j.lease) {
+	for _, x := range query.ReadJournal(in.rows, j.lease) {
 		was := j.entries[x.Name]
 		if x.ChildJobId == "" || was.GetState() != storagev1.JournalState_JOURNAL_STATE_FAILED || was.FinishOrder == x.FinishOrder {
 			continue

@@ -4,8 +4,10 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -84,7 +86,7 @@ func (w *crew) produce(i int) {
 	if !c.busy {
 		return
 	}
-	next := func(fsm.Result) {
+	next := func(result.Result) {
 		c.after(c.between(20*millisecond, 300*millisecond), func() { w.produce(i) })
 	}
 	if len(w.jobs) < 3 || c.rng.IntN(3) == 0 {
@@ -131,7 +133,7 @@ func (w *crew) key() (key string, hash []byte) {
 	return fmt.Sprintf("key-%d", w.asked), binary.BigEndian.AppendUint64(nil, uint64(w.asked))
 }
 
-func (w *crew) create(next func(fsm.Result)) {
+func (w *crew) create(next func(result.Result)) {
 	c := w.c
 	_, hash := w.key()
 	j := job{tenant: tenants[c.rng.IntN(len(tenants))], id: fmt.Sprintf("job-%d", w.asked)}
@@ -148,7 +150,7 @@ func (w *crew) create(next func(fsm.Result)) {
 			item.Horizon, item.HorizonFromMs = w.horizon(n, item.Schedule)
 		}
 		return &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{item}}}
-	}, func(r fsm.Result) {
+	}, func(r result.Result) {
 		if refusal := r.Items[0].Refusal; refusal != nil {
 			if refusal.Field != "create_before" && !w.tooLate(j, item.Schedule, refusal) {
 				c.fail("create of %s refused: %+v", j.id, refusal)
@@ -170,7 +172,7 @@ func (w *crew) acknowledge(j acceptedJob) {
 
 // tooLate reports whether a create was correctly rejected because the schedule's last occurrence had passed before any leader
 // accepted it.
-func (w *crew) tooLate(j job, schedule *storagev1.Schedule, refusal *fsm.Refusal) bool {
+func (w *crew) tooLate(j job, schedule *storagev1.Schedule, refusal *result.Refusal) bool {
 	if _, made := w.c.model.shards[w.c.home(j)].jobs[j.id]; made || refusal.Field != "schedule" || schedule.GetCron().GetEndMs() == 0 {
 		return false
 	}
@@ -200,7 +202,7 @@ func (w *crew) update(j job) func(*node) *storagev1.Command {
 }
 
 // pause pauses or resumes a job. Some pauses expire automatically.
-func (w *crew) pause(j job, state storagev1.JobState, next func(fsm.Result)) {
+func (w *crew) pause(j job, state storagev1.JobState, next func(result.Result)) {
 	c := w.c
 	key, hash := w.key()
 	u := &storagev1.UpdateJob{
@@ -212,7 +214,7 @@ func (w *crew) pause(j job, state storagev1.JobState, next func(fsm.Result)) {
 	}
 	w.paused[j.id] = true
 	w.pausing++
-	w.askAbout(j, func(*node) *storagev1.Command { return &storagev1.Command{UpdateJob: u.CloneVT()} }, func(r fsm.Result) {
+	w.askAbout(j, func(*node) *storagev1.Command { return &storagev1.Command{UpdateJob: u.CloneVT()} }, func(r result.Result) {
 		w.pausing--
 		next(r)
 	})
@@ -253,7 +255,7 @@ func freezeLabel(id string, label *storagev1.LabelSelector) func(*storagev1.Paus
 }
 
 // freeze applies or lifts the pause frozen[what] in a shard. Some pauses expire automatically.
-func (w *crew) freeze(shard uint32, what int, paused bool, next func(fsm.Result)) {
+func (w *crew) freeze(shard uint32, what int, paused bool, next func(result.Result)) {
 	c := w.c
 	p := &storagev1.Pause{Resume: storagev1.CatchUp(c.rng.IntN(4))}
 	if paused && c.rng.IntN(2) == 0 {
@@ -269,7 +271,7 @@ func (w *crew) freeze(shard uint32, what int, paused bool, next func(fsm.Result)
 		t.Quota = &storagev1.Quota{MaxPendingJobs: 1 << 20} // Any quota makes the shard meter the tenant.
 	}
 	w.pausing++
-	w.send(shard, cmd, func(r fsm.Result) {
+	w.send(shard, cmd, func(r result.Result) {
 		w.pausing--
 		next(r)
 	})
@@ -280,9 +282,9 @@ func (w *crew) remove(j job) func(*node) *storagev1.Command {
 	return func(n *node) *storagev1.Command {
 		d := &storagev1.DeleteJob{Tenant: j.tenant, JobId: j.id, IdempotencyKey: key, Hash: hash}
 		rows := n.rows(w.c.home(j))
-		d.Hints, _ = fsm.LiveExecutionKeys(rows, j.tenant, j.id, fsm.MaxBatch)
+		d.Hints, _ = query.LiveExecutionKeys(rows, j.tenant, j.id, bound.MaxBatch)
 		// A one-shot job is deleted as by its handle. The id may belong to another job by the time that the command is applied.
-		found, _ := fsm.FindOneShot(rows, j.tenant, j.id)
+		found, _ := query.FindOneShot(rows, j.tenant, j.id)
 		d.Incarnation = found.ID.Incarnation
 		return &storagev1.Command{DeleteJob: d}
 	}
@@ -296,17 +298,17 @@ func (w *crew) trigger(j job) func(*node) *storagev1.Command {
 }
 
 // cancel cancels a job's first live execution, if the presumed leader has one and it is leased.
-func (w *crew) cancel(j job, next func(fsm.Result)) {
+func (w *crew) cancel(j job, next func(result.Result)) {
 	id, shard := "", w.c.home(j)
 	if n := w.leader(shard); n != nil {
-		if keys, _ := fsm.LiveExecutionKeys(n.rows(shard), j.tenant, j.id, 1); len(keys) > 0 {
+		if keys, _ := query.LiveExecutionKeys(n.rows(shard), j.tenant, j.id, 1); len(keys) > 0 {
 			if e := executionAt(n, shard, keys[0]); e != "" {
 				id = e
 			}
 		}
 	}
 	if id == "" {
-		next(fsm.Result{})
+		next(result.Result{})
 		return
 	}
 	w.askAbout(j, func(n *node) *storagev1.Command {
@@ -318,7 +320,7 @@ func (w *crew) cancel(j job, next func(fsm.Result)) {
 
 // executionAt returns the id of the leased execution stored at key, or "" if the row is not a lease.
 func executionAt(n *node, shard uint32, key []byte) string {
-	if key[0] != fsm.KindLeased {
+	if key[0] != keys.KindLeased {
 		return ""
 	}
 	value, ok := n.rows(shard).Get(key)
@@ -326,5 +328,5 @@ func executionAt(n *node, shard uint32, key []byte) string {
 	if !ok || e.UnmarshalVT(value) != nil {
 		return ""
 	}
-	return fsm.ExecutionID(e)
+	return keys.ExecutionID(e)
 }

@@ -3,7 +3,7 @@ package sim
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -27,7 +27,7 @@ func TestCreatesAreRefusedOnlyTooLate(t *testing.T) {
 		"is refused for its queue":  {"job", "queue", ends(epochMS + 29_000), false},
 		"was made by an earlier go": {"made", "schedule", ends(epochMS + 29_000), false},
 	} {
-		if got := c.crew.tooLate(job{1, "t", test.id}, test.schedule, &fsm.Refusal{Field: test.field}); got != test.want {
+		if got := c.crew.tooLate(job{1, "t", test.id}, test.schedule, &result.Refusal{Field: test.field}); got != test.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}

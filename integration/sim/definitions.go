@@ -1,7 +1,11 @@
 package sim
 
 import (
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/search"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -37,7 +41,7 @@ func (w *crew) template() *storagev1.Template {
 		t.Retry.StrictMaxElapsed = t.Retry.MaxElapsedMs > 0 && t.Priority%2 == 0
 		t.AtMostOnce = t.Priority == 4
 	}
-	t.SafeDefaults = t.Priority != 6 && c.atLevel(fsm.SafeDefaultsLevel)
+	t.SafeDefaults = t.Priority != 6 && c.atLevel(bound.SafeDefaultsLevel)
 	if t.Priority%3 == 0 {
 		t.Retry.MaxAttempts = defaultAttempts
 	}
@@ -67,8 +71,8 @@ func (in *entry) checkMaxAttempts(e *storagev1.Execution) {
 	if e.Template.AtMostOnce {
 		want = 1
 	}
-	if got := fsm.RetryOf(e).GetMaxAttempts(); got != want {
-		in.c.fail("T1: shard %d: %s may have %d attempts, want %d", in.shard, fsm.ExecutionID(e), got, want)
+	if got := spec.RetryOf(e).GetMaxAttempts(); got != want {
+		in.c.fail("T1: shard %d: %s may have %d attempts, want %d", in.shard, keys.ExecutionID(e), got, want)
 	}
 }
 
@@ -81,13 +85,13 @@ func (in *entry) checkOverlap(e *storagev1.Execution) {
 	if e.OneShot || isStep(e.Kind) || !e.Template.SafeDefaults {
 		return
 	}
-	j := fsm.ReadJob(in.rows, e.Tenant, e.JobId)
+	j := rows.ReadJob(in.rows, e.Tenant, e.JobId)
 	if j.GetIncarnation() != e.Incarnation || j.Version != 1 || j.Overlap <= storagev1.Overlap_OVERLAP_ALLOW {
 		return
 	}
-	fsm.ScanLeases(in.rows, func(other *storagev1.Execution) bool {
+	search.ScanLeases(in.rows, func(other *storagev1.Execution) bool {
 		if other.Tenant == e.Tenant && other.JobId == e.JobId && other.Incarnation == e.Incarnation && other.Fencing < e.Fencing {
-			in.c.fail("S8: shard %d: %s is leased beside %s", in.shard, fsm.ExecutionID(e), fsm.ExecutionID(other))
+			in.c.fail("S8: shard %d: %s is leased beside %s", in.shard, keys.ExecutionID(e), keys.ExecutionID(other))
 		}
 		return true
 	})

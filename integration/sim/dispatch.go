@@ -8,14 +8,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/server/tuning"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
-
+	"github.com/carillon-scheduler/carillon/node/tuning"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // dispatcher drives a node's real dispatcher through its step API, in virtual time.
@@ -295,7 +294,7 @@ func (h host) ProposeAll(all []shard.Command) {
 			d.imitateOldRelease(&p)
 		}
 		d.inFlight++
-		d.n.submit(shard.Command{Shard: p.Shard, Command: p.Command, Last: true}, func(r fsm.Result, err error) {
+		d.n.submit(shard.Command{Shard: p.Shard, Command: p.Command, Last: true}, func(r result.Result, err error) {
 			if d.inFlight--; !d.current() {
 				return
 			}

@@ -3,7 +3,7 @@ package sim
 import (
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/api/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -38,13 +38,13 @@ func (w *crew) raceExactKeys() {
 		w.send(c.shardOf(tenants[0], id), &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{
 			Tenant: tenants[0], JobId: id, Hash: hash, KeyHash: 1, AutoTag: true, TagGeneration: generation,
 			Paused: true, Schedule: &storagev1.Schedule{DelayMs: exactDelayMS}, Template: &storagev1.Template{Queue: exactQueue, FairnessKey: key},
-		}}}}, func(r fsm.Result) {
+		}}}}, func(r result.Result) {
 			switch refusal := r.Items[0].Refusal; {
 			case refusal == nil && accepted != "" && accepted != id:
 				c.fail("one create was accepted as %s and as %s", accepted, id)
 			case refusal == nil:
 				accepted = id
-			case refusal.Code != fsm.Aborted:
+			case refusal.Code != result.Aborted:
 				c.fail("create of %s refused: %+v", id, refusal)
 			case redirects < 6:
 				try(redirects+1, refusal.Version)

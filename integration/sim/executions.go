@@ -3,8 +3,10 @@ package sim
 import (
 	"cmp"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -24,22 +26,22 @@ func (in *entry) granted(leases []*storagev1.Execution) {
 
 // stopped checks S5: no execution is leased while its queue, tenant or job is paused. It skips entries that may pause or
 // resume something, because their leases may have been granted before or after the change.
-func (in *entry) stopped(e *storagev1.Entry, rows fsm.Reader, leases []*storagev1.Execution) {
+func (in *entry) stopped(e *storagev1.Entry, r rows.Reader, leases []*storagev1.Execution) {
 	for _, cmd := range e.Commands {
 		if cmd.PutQueue != nil || cmd.PutTenant != nil || cmd.UpdateJob != nil {
 			return
 		}
 	}
 	for _, x := range leases {
-		j := fsm.ReadJob(rows, x.Tenant, x.JobId)
+		j := rows.ReadJob(r, x.Tenant, x.JobId)
 		isPaused := j != nil && j.Incarnation == x.Incarnation && j.State == storagev1.JobState_JOB_STATE_PAUSED
-		if isPaused || fsm.QueuePaused(fsm.ReadQueue(rows, x.Template.GetQueue())) || fsm.TenantPaused(fsm.ReadTenant(rows, x.Tenant)) {
-			in.c.fail("S5: shard %d: %s is leased under %d, and is paused", in.shard, fsm.ExecutionID(x), x.Fencing)
+		if isPaused || settings.QueuePaused(settings.ReadQueue(r, x.Template.GetQueue())) || settings.TenantPaused(settings.ReadTenant(r, x.Tenant)) {
+			in.c.fail("S5: shard %d: %s is leased under %d, and is paused", in.shard, keys.ExecutionID(x), x.Fencing)
 		}
 	}
 }
 
-func (in *entry) extended(h *storagev1.Heartbeat, item fsm.Item) {
+func (in *entry) extended(h *storagev1.Heartbeat, item result.Item) {
 	l := in.s.leases[h.Fencing]
 	if item.Refusal != nil {
 		return
@@ -48,7 +50,7 @@ func (in *entry) extended(h *storagev1.Heartbeat, item fsm.Item) {
 		in.c.fail("S2: shard %d: a heartbeat under token %d, which is not live, was accepted", in.shard, h.Fencing)
 		return
 	}
-	id, _ := fsm.ParseExecutionID(h.ExecutionId) // it was accepted
+	id, _ := keys.ParseExecutionID(h.ExecutionId) // it was accepted
 	if j := in.s.jobs[id.JobID]; (j.deleted || j.incarnation > id.Incarnation) && !item.CancelRequested {
 		in.c.fail("shard %d: the worker of %s was not told that its job is deleted", in.shard, id)
 	}
@@ -57,8 +59,8 @@ func (in *entry) extended(h *storagev1.Heartbeat, item fsm.Item) {
 	l.deadline = max(l.deadline, item.DeadlineMS)
 }
 
-func identityOf(ev *storagev1.Event) fsm.Identity {
-	return fsm.Identity{
+func identityOf(ev *storagev1.Event) keys.Identity {
+	return keys.Identity{
 		Tenant: ev.Tenant, JobID: ev.JobId, Incarnation: ev.Incarnation, Kind: ev.Kind, NominalMS: ev.NominalMs,
 		Discriminator: ev.Discriminator,
 	}
@@ -123,7 +125,7 @@ func (in *entry) leftDeadLetters(ev *storagev1.Event) {
 }
 
 // transition checks S1 and S2: the event is allowed in the execution's current state.
-func (in *entry) transition(id fsm.Identity, x *execution, ev *storagev1.Event) {
+func (in *entry) transition(id keys.Identity, x *execution, ev *storagev1.Event) {
 	if x.ended != 0 {
 		in.c.fail("S1: shard %d: %s after %s of %s", in.shard, ev.Type, x.ended, id)
 		return
@@ -179,7 +181,7 @@ func (in *entry) transition(id fsm.Identity, x *execution, ev *storagev1.Event) 
 }
 
 // due checks that a scheduled execution does not start early by the true clock, allowing for the maximum clock error.
-func (in *entry) due(id fsm.Identity, x *execution) {
+func (in *entry) due(id keys.Identity, x *execution) {
 	if x.due || id.Kind != storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
 		return
 	}
@@ -191,7 +193,7 @@ func (in *entry) due(id fsm.Identity, x *execution) {
 
 // lost checks that a lease did not expire early. A new leadership restarts the lease duration, and a leader that resumes from a
 // stall waits as long as the stall lasted, up to one lease duration, unless the lease was overdue already. It also checks C1.
-func (in *entry) lost(id fsm.Identity, x *execution) {
+func (in *entry) lost(id keys.Identity, x *execution) {
 	l := in.s.leases[x.token]
 	if l == nil {
 		in.c.fail("S2: shard %d: %s lost a lease that it did not have", in.shard, id)
@@ -209,7 +211,7 @@ func (in *entry) lost(id fsm.Identity, x *execution) {
 			in.c.fail("shard %d: the lease of %s was lost %d ms after a standstill", in.shard, id, in.stampMS-still.resumedMS)
 		}
 	}
-	if in.c.claims.stranded(l.claimID, leaseID{fsm.Slot(id.Tenant, id.JobID), x.token}) {
+	if in.c.claims.stranded(l.claimID, leaseID{keys.Slot(id.Tenant, id.JobID), x.token}) {
 		in.c.fail("C1: shard %d: lease %d of %s reached no worker: %s was answered without it", in.shard, x.token, id, l.claimID)
 	}
 	if in.c.isUndisturbed() {
@@ -220,7 +222,7 @@ func (in *entry) lost(id fsm.Identity, x *execution) {
 }
 
 // completed ends a lease, and checks that the entry holds a completion with the lease's fencing token.
-func (in *entry) completed(id fsm.Identity, x *execution) {
+func (in *entry) completed(id keys.Identity, x *execution) {
 	if !in.tokens[x.token] {
 		in.c.fail("S2: shard %d: %s was ended under token %d, which no completion carried", in.shard, id, x.token)
 	}

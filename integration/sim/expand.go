@@ -3,10 +3,9 @@ package sim
 import (
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/cron/schedule"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/expand"
-	"github.com/carillon-scheduler/carillon/schedule"
-
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -46,7 +45,7 @@ func (l *leadership) expand() {
 		}
 		l.queue.Evaluated(b)
 		if cmd := b.Command(); cmd != nil {
-			l.propose(cmd, func(r fsm.Result, err error) {
+			l.propose(cmd, func(r result.Result, err error) {
 				if err != nil || isSealed(r) {
 					l.queue.Lost(l.at(), b)
 				} else if err := l.queue.Applied(l.at(), b, r.Items); err != nil {
@@ -63,7 +62,7 @@ func (l *leadership) expand() {
 	l.wakeAt(again)
 	cmd, again := l.zones.Step(l.n.rows(l.shard), l.queue, l.at())
 	if cmd != nil {
-		l.propose(cmd, func(r fsm.Result, err error) {
+		l.propose(cmd, func(r result.Result, err error) {
 			if l.zones.Told(l.at(), err == nil && r.Refusal == nil) {
 				c.count(ZonesRaised)
 			}

@@ -3,7 +3,7 @@ package sim
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -32,7 +32,7 @@ func TestALimitCountsTheLeasesOfAForgottenOneWhileLeadersCrash(t *testing.T) {
 		everywhere(forget)
 		s.crew.send(j.shard, limit(1), ignore) // a delayed command, which is refused however often it is retried
 		s.pass(second)
-		if q := fsm.ReadQueue(s.leader(j.shard).rows(j.shard), "q0"); q != nil {
+		if q := settings.ReadQueue(s.leader(j.shard).rows(j.shard), "q0"); q != nil {
 			s.t.Errorf("the shard still has %v", q)
 		}
 

@@ -1,6 +1,6 @@
 package sim
 
-import "github.com/carillon-scheduler/carillon/fsm"
+import "github.com/carillon-scheduler/carillon/fsm/bound"
 
 // leaderStarted records a new leadership. It restarts the duration of each lease. One that was overdue already is postponed by the time
 // since the previous entry, during which its worker may have been unable to call.
@@ -18,7 +18,7 @@ func (in *entry) leaderStarted() {
 
 // wasOverdue reports whether a lease may have been in its grace period at the given time.
 func (in *entry) wasOverdue(l *lease, atMS int64) bool {
-	return in.level >= fsm.BaseLevel && l.deadline <= atMS
+	return in.level >= bound.BaseLevel && l.deadline <= atMS
 }
 
 // beganMS returns the latest time at which the stall can have begun.

@@ -5,9 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/server/homes"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
-
+	"github.com/carillon-scheduler/carillon/node/route"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -81,7 +80,7 @@ func forBothKindsOfWorker(t *testing.T, test func(s *script, entry func() *node)
 }
 
 func TestOneWorkerServesEveryBacklogWithinOneStayPerShard(t *testing.T) {
-	for pause, claimsPerStay := range map[time.Duration]int{0: homes.MaxClaims, homes.MaxStay: 1} {
+	for pause, claimsPerStay := range map[time.Duration]int{0: route.MaxHomeClaims, route.MaxHomeStay: 1} {
 		forBothKindsOfWorker(t, func(s *script, entry func() *node) {
 			const circuits = 2
 			for _, shard := range s.shardIDs() {
@@ -130,7 +129,7 @@ func TestARetriedClaimFindsItsLeasesAfterTheHomeHasMoved(t *testing.T) {
 		k := claim{id: "retried", worker: "w", queues: []string{"q0"}, max: 1}
 		first := s.retry(k)
 		for range wideNodes {
-			s.pass(homes.MaxStay.Microseconds())
+			s.pass(route.MaxHomeStay.Microseconds())
 			s.beginClaim(s.anyNode())()
 			if again := s.retry(k); len(again) != 1 || leaseOf(again[0]) != leaseOf(first[0]) {
 				t.Fatalf("the retry got %v instead of %v", again, first)

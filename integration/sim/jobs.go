@@ -1,8 +1,9 @@
 package sim
 
 import (
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -36,7 +37,7 @@ func (in *entry) trackJob(ev *storagev1.Event) {
 			in.undeleted(j, ev)
 			return
 		}
-		j = &jobModel{slot: fsm.Slot(ev.Tenant, ev.JobId), incarnation: ev.Incarnation, queue: ev.Queue, created: in.number, changed: in.number}
+		j = &jobModel{slot: keys.Slot(ev.Tenant, ev.JobId), incarnation: ev.Incarnation, queue: ev.Queue, created: in.number, changed: in.number}
 		in.s.jobs[ev.JobId] = j
 		in.takeKey(j)
 	case storagev1.EventType_EVENT_TYPE_JOB_UPDATED:
@@ -67,7 +68,7 @@ func (in *entry) undeleted(j *jobModel, ev *storagev1.Event) {
 
 // created checks S6: the result of a create matches its event, and every retry gets the same result. After its deadline, a
 // create gets only the result of an earlier try.
-func (in *entry) created(item *storagev1.CreateJob, r fsm.Item) {
+func (in *entry) created(item *storagev1.CreateJob, r result.Item) {
 	request := string(item.Hash)
 	first, isRetry := in.s.receipts[request]
 	if r.Refusal != nil {
@@ -85,7 +86,7 @@ func (in *entry) created(item *storagev1.CreateJob, r fsm.Item) {
 			in.c.fail("S6: shard %d: create of %s returned %+v, and its retry %+v", in.shard, item.JobId, first, r)
 		}
 		return
-	case fsm.IsKeyed(item):
+	case spec.IsKeyed(item):
 		in.createdWithKey(item, r)
 	case j == nil || j.incarnation != r.Incarnation:
 		in.c.fail("S6: shard %d: create of %s returned incarnation %d, but the job is %+v", in.shard, item.JobId, r.Incarnation, j)

@@ -6,7 +6,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -28,7 +31,7 @@ type journalModel struct {
 }
 
 // journalOf returns the record of a one-shot job's execution, which stays the same if the job is rescheduled.
-func (m *model) journalOf(id fsm.Identity) *journalModel {
+func (m *model) journalOf(id keys.Identity) *journalModel {
 	if id.NominalMS = 0; m.journals[id] == nil {
 		m.journals[id] = &journalModel{entries: map[string]*storagev1.JournalEntry{}, signals: map[string]int64{}}
 	}
@@ -36,7 +39,7 @@ func (m *model) journalOf(id fsm.Identity) *journalModel {
 }
 
 func (in *entry) journal(executionID string) *journalModel {
-	id, _ := fsm.ParseExecutionID(executionID) // the simulated clients send only valid ids
+	id, _ := keys.ParseExecutionID(executionID) // the simulated clients send only valid ids
 	return in.c.model.journalOf(id)
 }
 
@@ -45,7 +48,7 @@ func isPending(x *storagev1.JournalEntry) bool {
 }
 
 // journalCommand updates the journals with an accepted command.
-func (in *entry) journalCommand(cmd *storagev1.Command, r fsm.Result) {
+func (in *entry) journalCommand(cmd *storagev1.Command, r result.Result) {
 	for i, w := range cmd.GetJournalWrites().GetItems() {
 		switch {
 		case r.Items[i].Refusal != nil:
@@ -73,7 +76,7 @@ func (in *entry) journalCommand(cmd *storagev1.Command, r fsm.Result) {
 	}
 	for _, e := range r.Leases {
 		if isDurable(e) {
-			j := in.journal(fsm.ExecutionID(e))
+			j := in.journal(keys.ExecutionID(e))
 			j.lease = e.CloneVT()
 			in.checkCleanupLease(j)
 		}
@@ -84,12 +87,12 @@ func (in *entry) journalCommand(cmd *storagev1.Command, r fsm.Result) {
 func (in *entry) checkLeasedJournals(leases []*storagev1.Execution) {
 	for _, e := range leases {
 		if isDurable(e) {
-			in.checkJournal(in.journal(fsm.ExecutionID(e)))
+			in.checkJournal(in.journal(keys.ExecutionID(e)))
 		}
 	}
 }
 
-func (in *entry) signalled(s *storagev1.Signal, item fsm.Item) {
+func (in *entry) signalled(s *storagev1.Signal, item result.Item) {
 	j := in.journal(s.ExecutionId)
 	if item.Duplicate != (j.signals[s.Name] != 0) {
 		in.c.fail("J1: shard %d: {%v} got %+v after the signals %v", in.shard, s, item, j.signals)
@@ -101,7 +104,7 @@ func (in *entry) signalled(s *storagev1.Signal, item fsm.Item) {
 	}
 }
 
-func (in *entry) recorded(w *storagev1.JournalWrite, item fsm.Item) {
+func (in *entry) recorded(w *storagev1.JournalWrite, item result.Item) {
 	j := in.journal(w.ExecutionId)
 	was, x := j.entries[w.Name], item.Entry.CloneVT()
 	if was == nil && w.Value != nil {
@@ -126,7 +129,7 @@ func (in *entry) recorded(w *storagev1.JournalWrite, item fsm.Item) {
 func (in *entry) checkRecordsFailures(w *storagev1.JournalWrite, was, x *storagev1.JournalEntry) {
 	want := was.GetRecordsFailures()
 	if was == nil {
-		want = w.RecordsFailures && in.level >= fsm.SafeDefaultsLevel
+		want = w.RecordsFailures && in.level >= bound.SafeDefaultsLevel
 	}
 	if x.RecordsFailures != want {
 		in.c.fail("J1: shard %d: {%v} got {%v} after {%v}, want records_failures %t", in.shard, w, x, was, want)
@@ -135,7 +138,7 @@ func (in *entry) checkRecordsFailures(w *storagev1.JournalWrite, was, x *storage
 
 // called checks J1 for the function with a policy: each failure is counted once, only the last keeps its details, and its outcome is
 // final. J2 is about its backoff.
-func (in *entry) called(w *storagev1.JournalWrite, item fsm.Item) {
+func (in *entry) called(w *storagev1.JournalWrite, item result.Item) {
 	j := in.journal(w.ExecutionId)
 	was, x := j.entries[w.Name], item.Entry.CloneVT()
 	in.checkRecordsFailures(w, was, x)
@@ -154,7 +157,7 @@ func (in *entry) called(w *storagev1.JournalWrite, item fsm.Item) {
 	default:
 		state, failures = storagev1.JournalState_JOURNAL_STATE_FAILED, failures+1
 		in.c.count(functionFailed)
-		if in.level >= fsm.SafeDefaultsLevel {
+		if in.level >= bound.SafeDefaultsLevel {
 			x.Value = slices.Clone(w.Value) // the details, which checkJournal compares with the stored ones
 			in.c.count(detailsRecorded)
 		}
@@ -170,7 +173,7 @@ func (in *entry) finished(w *storagev1.JournalWrite) {
 	j := in.journal(w.ExecutionId)
 	j.lease.HasJournal = true
 	var lastMS int64
-	for _, x := range fsm.ReadAwaitedEntries(in.rows, j.lease, w.Finish, in.stampMS).Finished {
+	for _, x := range query.ReadAwaitedEntries(in.rows, j.lease, w.Finish, in.stampMS).Finished {
 		if x.ChildJobId != "" || !isPending(j.entries[x.Name]) {
 			continue
 		}
@@ -218,7 +221,7 @@ func (in *entry) checkWait(j *journalModel, x *storagev1.JournalEntry, isNew boo
 
 // checkJournal checks J1 for the journal that the worker of the latest lease would load.
 func (in *entry) checkJournal(j *journalModel) {
-	stored, missing := fsm.ReadJournal(in.rows, j.lease), len(j.entries)+len(j.signals)
+	stored, missing := query.ReadJournal(in.rows, j.lease), len(j.entries)+len(j.signals)
 	for _, x := range stored {
 		isSignal, was := x.Kind == storagev1.JournalKind_JOURNAL_KIND_SIGNAL, j.entries[x.Name]
 		if isSignal && x.CreatedMs == j.signals[x.Name] && string(x.Value) == x.Name || !isSignal && was != nil && isSameEntry(was, x) {

@@ -5,7 +5,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -40,7 +43,7 @@ func (w *crew) operateJournals() {
 	}
 	for _, id := range failed {
 		requeue := &storagev1.RequeueDead{ExecutionIds: []string{id.String()}}
-		if c.atLevel(fsm.SafeDefaultsLevel) {
+		if c.atLevel(bound.SafeDefaultsLevel) {
 			requeue.Order = &storagev1.DeadLetterOrder{Detach: c.rng.IntN(2) == 0}
 		}
 		w.send(c.shardOf(id.Tenant, id.JobID), &storagev1.Command{RequeueDead: requeue}, ignore)
@@ -52,7 +55,7 @@ func (w *crew) operateJournals() {
 	c.after(c.between(10*millisecond, 300*millisecond), func() {
 		shard := c.shardOf(item.Tenant, item.JobId)
 		if n := w.leader(shard); n != nil {
-			if found, ok := fsm.FindOneShot(n.rows(shard), item.Tenant, item.JobId); ok {
+			if found, ok := query.FindOneShot(n.rows(shard), item.Tenant, item.JobId); ok {
 				w.signal(found.ID, oneOf(c, approvalSignal, hurrySignal, "unused"))
 			}
 		}
@@ -60,15 +63,15 @@ func (w *crew) operateJournals() {
 }
 
 // signal sends a signal whose payload is its name. It gives up only if the execution is not found, and has ended or not yet fired.
-func (w *crew) signal(id fsm.Identity, name string) {
+func (w *crew) signal(id keys.Identity, name string) {
 	c, j := w.c, job{w.c.shardOf(id.Tenant, id.JobID), id.Tenant, id.JobID}
 	w.askAbout(j, func(n *node) *storagev1.Command {
-		_, hint, ok := fsm.Find(n.rows(c.home(j)), id.String())
+		_, hint, ok := query.Find(n.rows(c.home(j)), id.String())
 		if x := c.model.shards[c.home(j)].executions[id]; !ok && (x == nil || x.ended != 0) {
 			return nil
 		}
 		return &storagev1.Command{Signal: &storagev1.Signal{ExecutionId: id.String(), Hint: hint, Name: name, Payload: []byte(name)}}
-	}, func(r fsm.Result) {
+	}, func(r result.Result) {
 		if len(r.Items) > 0 && c.model.journalOf(id).signals[name] != r.Items[0].CreatedMS {
 			c.fail("J1: the signal %s of %s was acknowledged as %+v, but not committed so", name, id, r.Items[0])
 		}
@@ -96,7 +99,7 @@ func (w *crew) stages(e *storagev1.Execution) [][]*storagev1.JournalWrite {
 		{Name: hurrySignal, Kind: wait, Signals: []string{hurrySignal}, HasDelay: true, DelayMs: w.c.between(0, 1000)},
 	}}
 	stages = append(stages, []*storagev1.JournalWrite{w.callFlaky(e)})
-	if w.c.atLevel(fsm.SafeDefaultsLevel) {
+	if w.c.atLevel(bound.SafeDefaultsLevel) {
 		stages = append(stages, []*storagev1.JournalWrite{child(outlivingChild)})
 	}
 	return stages
@@ -110,7 +113,7 @@ func (w *crew) callFlaky(e *storagev1.Execution) *storagev1.JournalWrite {
 	if w.c.rng.IntN(3) == 0 {
 		call.Kind, call.Value = storagev1.JournalKind_JOURNAL_KIND_RUN, []byte("sent")
 	} else {
-		call.Failure = &storagev1.StepFailure{Attempt: w.c.model.journalOf(fsm.IdentityOf(e)).entries[flakyStep].GetFailures() + 1}
+		call.Failure = &storagev1.StepFailure{Attempt: w.c.model.journalOf(keys.IdentityOf(e)).entries[flakyStep].GetFailures() + 1}
 		call.Value = strconv.AppendUint([]byte("details of lease "), e.Fencing, 10)
 	}
 	return call
@@ -134,11 +137,11 @@ func (w *crew) workDurably(shard uint32, e *storagev1.Execution) {
 func (a *durableAttempt) record(stages [][]*storagev1.JournalWrite) {
 	writes := (&storagev1.JournalWrites{Items: stages[0]}).CloneVT() // a stage may be sent again
 	for _, w := range writes.Items {
-		w.ExecutionId, w.Fencing = fsm.ExecutionID(a.lease), a.lease.Fencing
+		w.ExecutionId, w.Fencing = keys.ExecutionID(a.lease), a.lease.Fencing
 		// Every other lease stands for an older SDK, so an entry is also revisited by the other kind of worker.
 		w.RecordsFailures = a.lease.Fencing%2 == 0
 	}
-	a.send(a.job.shard, &storagev1.Command{JournalWrites: writes}, func(r fsm.Result) {
+	a.send(a.job.shard, &storagev1.Command{JournalWrites: writes}, func(r result.Result) {
 		switch pending, hasLease := a.pendingAfter(r); {
 		case !hasLease, a.c.chance(20): // or the worker dies
 		case len(pending) > 1 && a.c.rng.IntN(2) == 0:
@@ -158,20 +161,20 @@ func (a *durableAttempt) record(stages [][]*storagev1.JournalWrite) {
 
 // linger keeps the lease for a while, finishes what has ended as AwaitJournal would, and repeats the stage.
 func (a *durableAttempt) linger(names []string, stages [][]*storagev1.JournalWrite) {
-	c, id := a.c, fsm.IdentityOf(a.lease)
+	c, id := a.c, keys.IdentityOf(a.lease)
 	if slices.Contains(names, hurrySignal) {
 		c.after(c.between(0, second), func() { a.signal(id, hurrySignal) })
 	}
 	finish := &storagev1.JournalWrite{ExecutionId: id.String(), Fencing: a.lease.Fencing, Finish: names, FinishRows: uint32(2 * len(names))}
 	c.after(c.between(0, 2*second), func() {
 		cmd := &storagev1.Command{JournalWrites: &storagev1.JournalWrites{Items: []*storagev1.JournalWrite{finish}}}
-		a.send(a.job.shard, cmd, func(fsm.Result) { a.record(stages) })
+		a.send(a.job.shard, cmd, func(result.Result) { a.record(stages) })
 	})
 }
 
 // pendingAfter returns the names of the pending entries in a response, and checks J1 for the others.
-func (a *durableAttempt) pendingAfter(r fsm.Result) (names []string, hasLease bool) {
-	id := fsm.IdentityOf(a.lease)
+func (a *durableAttempt) pendingAfter(r result.Result) (names []string, hasLease bool) {
+	id := keys.IdentityOf(a.lease)
 	for _, item := range r.Items {
 		switch {
 		case item.Refusal != nil && item.Refusal.Field == "lease_token":
@@ -191,10 +194,10 @@ func (a *durableAttempt) suspend(names []string) {
 	c, e := a.c, a.lease
 	for _, name := range names {
 		if name == approvalSignal || name == hurrySignal {
-			c.after(c.between(-second/2, second), func() { a.signal(fsm.IdentityOf(e), name) })
+			c.after(c.between(-second/2, second), func() { a.signal(keys.IdentityOf(e), name) })
 		}
 	}
 	a.askAbout(a.job, a.completion(a.job, &storagev1.Completion{
-		ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Worker: e.Worker, Outcome: storagev1.Outcome_OUTCOME_SNOOZED, Awaits: names, AwaitsAll: true,
+		ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Worker: e.Worker, Outcome: storagev1.Outcome_OUTCOME_SNOOZED, Awaits: names, AwaitsAll: true,
 	}), ignore)
 }

@@ -3,7 +3,8 @@ package sim
 import (
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	"github.com/carillon-scheduler/carillon/internal/api/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -25,7 +26,7 @@ func (w *crew) createKeyed() {
 	}
 	item.JobId = idhash.KeyPrefix(item.JobId, item.Template.Queue, item.UniqueKey, item.DebounceKey)
 	shard := c.shardOf(tenant, item.JobId)
-	w.send(shard, &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{item}}}, func(r fsm.Result) {
+	w.send(shard, &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{item}}}, func(r result.Result) {
 		if got := r.Items[0]; got.Refusal != nil {
 			c.fail("create of %s refused: %+v", item.JobId, got.Refusal)
 		} else if got.Create == storagev1.CreateOutcome_CREATE_OUTCOME_CREATED {
@@ -41,9 +42,9 @@ type keyedCreate struct {
 }
 
 // noteKeyed records the entry's first create that names each incarnation, for takeKey.
-func (in *entry) noteKeyed(cmd *storagev1.CreateJobs, r fsm.Result) {
+func (in *entry) noteKeyed(cmd *storagev1.CreateJobs, r result.Result) {
 	for i, item := range cmd.GetItems() {
-		if _, seen := in.keyed[r.Items[i].Incarnation]; fsm.IsKeyed(item) && !seen {
+		if _, seen := in.keyed[r.Items[i].Incarnation]; spec.IsKeyed(item) && !seen {
 			in.keyed[r.Items[i].Incarnation] = keyedCreate{item, r.Items[i].Create}
 		}
 	}
@@ -114,7 +115,7 @@ func (in *entry) requireKeyFree(j *jobModel, others ...*jobModel) {
 
 // createdWithKey checks K1 after the entry's events: a create is absorbed only by a job that has yet to finish or, with a
 // debounce key, to start. A job that a new one has replaced is cancelled.
-func (in *entry) createdWithKey(item *storagev1.CreateJob, r fsm.Item) {
+func (in *entry) createdWithKey(item *storagev1.CreateJob, r result.Item) {
 	j := in.s.jobs[r.JobID]
 	if j == nil || j.incarnation < r.Incarnation {
 		in.c.fail("K1: shard %d: a create returned job %s, which does not exist", in.shard, r.JobID)

@@ -3,13 +3,14 @@ package sim
 import (
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/tuning"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/quarantine"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/replica"
-
+	"github.com/carillon-scheduler/carillon/node/tuning"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // leadership runs a shard leader's background work: it expands cron schedules with the core of the real expander, and
@@ -32,7 +33,7 @@ type leadership struct {
 func newLeadership(n *node, shard uint32, term uint64) *leadership {
 	l := &leadership{n: n, shard: shard, term: term, zones: expand.NewZones(&n.evaluator), tasks: true}
 	l.queue = expand.NewQueue(tuning.ExpandPace.Milliseconds(), &l.counts)
-	l.quarantined = fsm.InQuarantine(n.rows(shard))
+	l.quarantined = quarantine.Active(n.rows(shard))
 	n.after(microsecond, l.maintain)
 	l.wake(millisecond)
 	return l
@@ -54,7 +55,7 @@ func (l *leadership) wake(after int64) {
 }
 
 // applied handles the effects of an applied entry.
-func (l *leadership) applied(e *fsm.Effects) {
+func (l *leadership) applied(e *result.Effects) {
 	d := l.n.dispatcher
 	l.tasks = l.tasks || e.TasksStarted || e.QuarantineEnded
 	switch {
@@ -91,10 +92,10 @@ func (l *leadership) step() {
 	if l.stepping || !l.tasks {
 		return
 	}
-	meta := fsm.ReadMeta(l.n.rows(l.shard))
-	open := slices.DeleteFunc(fsm.Tasks(l.n.rows(l.shard)), func(t *storagev1.Task) bool {
+	meta := rows.ReadMeta(l.n.rows(l.shard))
+	open := slices.DeleteFunc(rows.Tasks(l.n.rows(l.shard)), func(t *storagev1.Task) bool {
 		// A backfill that has been given all its occurrences runs them one by one without further steps.
-		return t.Finished || !fsm.MayRunTask(meta, t.Kind) || t.Backfill != nil && t.Backfill.HandedMs >= t.Backfill.ToMs
+		return t.Finished || !quarantine.MayRunTask(meta, t.Kind) || t.Backfill != nil && t.Backfill.HandedMs >= t.Backfill.ToMs
 	})
 	if l.tasks = len(open) > 0; !l.tasks {
 		return
@@ -113,14 +114,14 @@ func (l *leadership) step() {
 			task.InstantsMs = append(task.InstantsMs, at)
 		}
 	}
-	l.propose(&storagev1.Command{StepTask: task}, func(fsm.Result, error) {
+	l.propose(&storagev1.Command{StepTask: task}, func(result.Result, error) {
 		l.stepping = false
 		l.wake(10 * millisecond)
 	})
 }
 
-func (l *leadership) propose(cmd *storagev1.Command, done func(fsm.Result, error)) {
-	l.n.propose(l.shard, cmd, func(r fsm.Result, err error) {
+func (l *leadership) propose(cmd *storagev1.Command, done func(result.Result, error)) {
+	l.n.propose(l.shard, cmd, func(r result.Result, err error) {
 		done(r, err)
 		if l.current() {
 			l.wake(microsecond)
@@ -131,16 +132,16 @@ func (l *leadership) propose(cmd *storagev1.Command, done func(fsm.Result, error
 
 // propose proposes one of the leader's own commands. Only commands about time zone data and outdated figures may be rejected, unless the
 // shard is sealed. If the node restarts in the meantime, the outcome is unknown.
-func (n *node) propose(shardID uint32, cmd *storagev1.Command, done func(fsm.Result, error)) {
+func (n *node) propose(shardID uint32, cmd *storagev1.Command, done func(result.Result, error)) {
 	n.submit(shard.Command{Shard: shardID, Command: cmd}, done)
 }
 
 // submit is propose for a proposal with options.
-func (n *node) submit(p shard.Command, done func(fsm.Result, error)) {
+func (n *node) submit(p shard.Command, done func(result.Result, error)) {
 	life, shard, cmd := n.life, p.Shard, p.Command
-	p.Done = func(r fsm.Result, err error) {
+	p.Done = func(r result.Result, err error) {
 		if n.life != life {
-			done(fsm.Result{}, replica.ErrAmbiguous)
+			done(result.Result{}, replica.ErrAmbiguous)
 			return
 		}
 		n.c.checks.acknowledged(n, shard, cmd, r, err)

@@ -4,8 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -35,7 +34,7 @@ type filling struct {
 const fillingPrefix = "fill-"
 
 // limit sets random limits on limitedQueue or limitedTenant.
-func (w *crew) limit(next func(fsm.Result)) {
+func (w *crew) limit(next func(result.Result)) {
 	c := w.c
 	l := &storagev1.Limits{}
 	if c.rng.IntN(4) == 0 {
@@ -67,7 +66,7 @@ func (w *crew) rate() *storagev1.Rate {
 
 // putLimits writes limits to all shards, as a node does for an operator, and calls next when the first shard has them. Their
 // generation (Era) comes from that node's clock.
-func (w *crew) putLimits(of int, l *storagev1.Limits, paused bool, next func(fsm.Result)) {
+func (w *crew) putLimits(of int, l *storagev1.Limits, paused bool, next func(result.Result)) {
 	c := w.c
 	c.count(Limited)
 	if l.Concurrency == 0 && l.Rate == nil && l.KeyConcurrency == 0 && l.KeyRate == nil {
@@ -87,7 +86,7 @@ func (w *crew) putLimits(of int, l *storagev1.Limits, paused bool, next func(fsm
 	}
 	for _, shard := range c.shardIDs() {
 		w.pausing++
-		w.send(shard, cmd, func(r fsm.Result) {
+		w.send(shard, cmd, func(r result.Result) {
 			w.pausing--
 			if next != nil {
 				next(r)
@@ -109,12 +108,12 @@ func (w *crew) limitForGood() {
 }
 
 // burst creates many jobs in limitedQueue, all in one shard and due immediately.
-func (w *crew) burst(next func(fsm.Result)) {
+func (w *crew) burst(next func(result.Result)) {
 	w.createMany("burst", w.c.randomShard(), 5+w.c.rng.IntN(30), []string{"", "a", "b"}, next)
 }
 
 // createMany creates n jobs in limitedQueue that are due immediately.
-func (w *crew) createMany(prefix string, shard uint32, n int, keys []string, next func(fsm.Result)) {
+func (w *crew) createMany(prefix string, shard uint32, n int, keys []string, next func(result.Result)) {
 	c := w.c
 	var items []*storagev1.CreateJob
 	for len(items) < n {
@@ -136,9 +135,9 @@ func (w *crew) createMany(prefix string, shard uint32, n int, keys []string, nex
 }
 
 // createInShard creates jobs of one shard with one command, and requires that all are accepted.
-func (w *crew) createInShard(shard uint32, items []*storagev1.CreateJob, next func(fsm.Result)) {
+func (w *crew) createInShard(shard uint32, items []*storagev1.CreateJob, next func(result.Result)) {
 	c := w.c
-	w.send(shard, &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: items}}, func(r fsm.Result) {
+	w.send(shard, &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: items}}, func(r result.Result) {
 		for i, item := range r.Items {
 			if item.Refusal != nil {
 				c.fail("create of %s refused: %+v", items[i].JobId, item.Refusal)
@@ -163,7 +162,7 @@ func (w *crew) fill() {
 	}
 	left := len(shards)
 	for _, shard := range shards {
-		w.createMany(strings.TrimSuffix(fillingPrefix, "-"), shard, int(w.limits[ofQueue].Concurrency)+1, []string{""}, func(fsm.Result) {
+		w.createMany(strings.TrimSuffix(fillingPrefix, "-"), shard, int(w.limits[ofQueue].Concurrency)+1, []string{""}, func(result.Result) {
 			if left--; left == 0 {
 				f.since, f.sinceMS = c.now, c.trueMS()
 			}

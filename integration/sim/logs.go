@@ -3,7 +3,10 @@ package sim
 import (
 	"strconv"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -16,14 +19,14 @@ func logLines(fencing, n uint64) (lines []*storagev1.LogLine) {
 }
 
 // logged checks that the lines of an accepted heartbeat are stored exactly once, and under their own lease.
-func (in *entry) logged(h *storagev1.Heartbeat, item fsm.Item, rows fsm.Reader) {
+func (in *entry) logged(h *storagev1.Heartbeat, item result.Item, rows rows.Reader) {
 	if item.Refusal != nil || len(h.Logs) == 0 {
 		return
 	}
-	id, _ := fsm.ParseExecutionID(h.ExecutionId) // it was accepted
+	id, _ := keys.ParseExecutionID(h.ExecutionId) // it was accepted
 	stored := 0
-	for _, log := range fsm.ReadLogIndex(rows, id).GetAttempts() {
-		for _, line := range fsm.ReadLogLines(rows, id, log, 0) {
+	for _, log := range query.ReadLogIndex(rows, id).GetAttempts() {
+		for _, line := range query.ReadLogLines(rows, id, log, 0) {
 			if log.Fencing == h.Fencing && line.Text == h.Logs[0].Text && line.Number <= uint64(len(h.Logs)) {
 				stored++
 			}

@@ -5,7 +5,11 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -20,7 +24,7 @@ type machine struct {
 // Meta lets the replica follow a split.
 func (m *machine) Meta() *storagev1.Meta { return m.inner.Meta() }
 
-func (m *machine) Apply(s fsm.State, index uint64, e *storagev1.Entry) ([]fsm.Result, fsm.Effects) {
+func (m *machine) Apply(s rows.State, index uint64, e *storagev1.Entry) ([]result.Result, result.Effects) {
 	faults := &m.n.c.cfg.Faults
 	results, effects := m.inner.Apply(faults.hideRows(s, e), index, faults.alter(s, e))
 	meta := m.inner.Meta()
@@ -47,16 +51,16 @@ func (m *machine) Apply(s fsm.State, index uint64, e *storagev1.Entry) ([]fsm.Re
 	return results, effects
 }
 
-func setMeta(s fsm.State, meta *storagev1.Meta) {
+func setMeta(s rows.State, meta *storagev1.Meta) {
 	value, err := meta.MarshalVT()
 	if err != nil {
 		panic(err) // cannot happen: the row has just been decoded
 	}
-	s.Set(fsm.MetaKey(), value)
+	s.Set(keys.Meta(), value)
 }
 
 // alter plants the faults that make the state machine ignore a field. It returns e, or a copy in which that field is changed.
-func (f *Faults) alter(s fsm.State, e *storagev1.Entry) *storagev1.Entry {
+func (f *Faults) alter(s rows.State, e *storagev1.Entry) *storagev1.Entry {
 	if *f == (Faults{}) {
 		return e
 	}
@@ -64,7 +68,7 @@ func (f *Faults) alter(s fsm.State, e *storagev1.Entry) *storagev1.Entry {
 	for _, cmd := range e.Commands {
 		if f.StaleTokenAccepted {
 			for _, item := range cmd.GetCompletions().GetItems() {
-				if live, _, ok := fsm.Find(s, item.ExecutionId); ok && live.Fencing != 0 {
+				if live, _, ok := query.Find(s, item.ExecutionId); ok && live.Fencing != 0 {
 					item.Fencing = live.Fencing
 				}
 			}
@@ -123,41 +127,41 @@ func (f *Faults) alterTemplate(t *storagev1.Template) {
 }
 
 // forgetSuccesses marks the ended items of all fan-outs as failed.
-func forgetSuccesses(s fsm.State) {
-	var keys, values [][]byte
-	s.Scan([]byte{fsm.KindStep}, []byte{fsm.KindStep + 1}, func(key, value []byte) bool {
+func forgetSuccesses(s rows.State) {
+	var rowKeys, values [][]byte
+	s.Scan([]byte{keys.KindStep}, []byte{keys.KindStep + 1}, func(key, value []byte) bool {
 		if e := new(storagev1.Execution); bytes.Contains(key, []byte(".charge.")) && e.UnmarshalVT(value) == nil {
 			e.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
 			value, _ = e.MarshalVT() // it has just been decoded
-			keys, values = append(keys, bytes.Clone(key)), append(values, value)
+			rowKeys, values = append(rowKeys, bytes.Clone(key)), append(values, value)
 		}
 		return true
 	})
-	for i, key := range keys {
+	for i, key := range rowKeys {
 		s.Set(key, values[i])
 	}
 }
 
 // hideRows plants the faults that make a command overlook one kind of row. It leaves entries with several commands alone, so that
 // no other command is affected.
-func (f *Faults) hideRows(s fsm.State, e *storagev1.Entry) fsm.State {
+func (f *Faults) hideRows(s rows.State, e *storagev1.Entry) rows.State {
 	if len(e.Commands) != 1 {
 		return s
 	}
 	switch cmd := e.Commands[0]; {
-	case f.KeyHolderMissed && slices.ContainsFunc(cmd.GetCreateJobs().GetItems(), fsm.IsKeyed):
-		return blindState{s, fsm.KindJob}
+	case f.KeyHolderMissed && slices.ContainsFunc(cmd.GetCreateJobs().GetItems(), spec.IsKeyed):
+		return blindState{s, keys.KindJob}
 	case f.TaskSkipsLeases && cmd.StepTask != nil:
-		return blindState{s, fsm.KindLeased}
+		return blindState{s, keys.KindLeased}
 	case f.ReleaseSkipsReady && cmd.ReleaseQuarantine != nil:
-		return blindState{s, fsm.KindReady}
+		return blindState{s, keys.KindReady}
 	}
 	return s
 }
 
 // blindState is a state whose scans find no rows of one kind.
 type blindState struct {
-	fsm.State
+	rows.State
 	kind byte
 }
 

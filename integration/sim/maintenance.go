@@ -1,8 +1,10 @@
 package sim
 
 import (
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -15,11 +17,11 @@ const (
 
 // upgrade simulates the end of a rolling upgrade. Each leader notices it in its own time, so the shards differ for a while.
 func (c *cluster) upgrade() {
-	if c.level == fsm.MaxLevel {
+	if c.level == bound.MaxLevel {
 		return
 	}
 	c.after(c.between(2*second, 6*second), func() {
-		c.level = fsm.MaxLevel
+		c.level = bound.MaxLevel
 		c.logf("every node supports level %d", c.level)
 	})
 }
@@ -49,23 +51,23 @@ func (l *leadership) maintain() {
 	if !l.current() {
 		return
 	}
-	c, rows := l.n.c, l.n.rows(l.shard)
+	c, r := l.n.c, l.n.rows(l.shard)
 	l.n.after(c.between(maintainEvery/2, maintainEvery), l.maintain)
 	propose := func(cmd *storagev1.Command) {
-		if l.current() && rows.Err() == nil {
-			l.propose(cmd, func(fsm.Result, error) {}) // The next round repeats what has failed.
+		if l.current() && r.Err() == nil {
+			l.propose(cmd, func(result.Result, error) {}) // The next round repeats what has failed.
 		}
 	}
-	if c.level > fsm.BaseLevel && fsm.ReadMeta(rows).GetLevel() < c.level {
+	if c.level > bound.BaseLevel && rows.ReadMeta(r).GetLevel() < c.level {
 		propose(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: c.level}})
 	}
-	if !l.quarantined && fsm.HousekeepDue(rows, l.n.clockMS(), eventsMaxAgeMS) {
+	if !l.quarantined && rows.HousekeepDue(r, l.n.clockMS(), eventsMaxAgeMS) {
 		propose(&storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: uint32(c.between(1, 500)), EventsMaxAgeMs: eventsMaxAgeMS}})
 	}
 	if !l.quarantined && !c.cfg.Quiet && !c.runsOldRelease() { // the figures are at risk only from faults
 		l.storeFigures(propose)
 	}
-	if usage := fsm.UsageBefore(rows, always); len(usage.GetItems()) > 0 {
+	if usage := permits.UsageBefore(r, always); len(usage.GetItems()) > 0 {
 		// Other entries are applied while a real node counts.
 		l.n.after(c.between(millisecond, 300*millisecond), func() { propose(&storagev1.Command{CountUsage: usage}) })
 	}

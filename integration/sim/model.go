@@ -6,9 +6,12 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/split"
-
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/node/split"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -24,16 +27,16 @@ type model struct {
 	entries int
 	// sequences and runs are not kept by shard, so their checks also hold between the children of a split.
 	sequences sequences
-	runs      map[fsm.Identity]*workflowRun
+	runs      map[keys.Identity]*workflowRun
 	// resumable lists the runs and the heads of sequences that have become dead letters, until the operator takes them.
-	resumable []fsm.Identity
+	resumable []keys.Identity
 	// passed are dead letters that have left their sequence, and that no task has been started for.
 	passed []*sequenceMember
 	// journals are not kept by shard either. restoredChildren are dead letters that the operator has yet to purge.
-	journals         map[fsm.Identity]*journalModel
-	restoredChildren []fsm.Identity
+	journals         map[keys.Identity]*journalModel
+	restoredChildren []keys.Identity
 	// failedChildren are other dead letters, which it requeues.
-	failedChildren []fsm.Identity
+	failedChildren []keys.Identity
 }
 
 type acceptedJob struct {
@@ -54,7 +57,7 @@ type shardModel struct {
 	jobs    map[string]*jobModel
 	series  map[string]*series
 	// executions is keyed by identity, and leases by fencing token.
-	executions map[fsm.Identity]*execution
+	executions map[keys.Identity]*execution
 	leases     map[uint64]*lease
 	limits     shardLimits
 	// standstills lists the stalls of the shard's leaders.
@@ -67,7 +70,7 @@ type shardModel struct {
 	// cancelledHeirs identifies the splits whose cancellation the shard has accepted.
 	cancelledHeirs []uint32
 	// receipts holds the result of each create by its request hash, and keyHolders the newest job of each unique or debounce key.
-	receipts   map[string]fsm.Item
+	receipts   map[string]result.Item
 	keyHolders map[string]*jobModel
 	// revived holds the job of each unique key that was requeued last.
 	revived map[string]*jobModel
@@ -111,11 +114,11 @@ type lease struct {
 
 func newModel(c *cluster) model {
 	m := model{c: c, shards: map[uint32]*shardModel{}, limits: modelLimits{paces: map[paceName]*pace{}}}
-	m.sequences, m.runs, m.journals = newSequences(), map[fsm.Identity]*workflowRun{}, map[fsm.Identity]*journalModel{}
+	m.sequences, m.runs, m.journals = newSequences(), map[keys.Identity]*workflowRun{}, map[keys.Identity]*journalModel{}
 	for _, shard := range c.shardIDs() {
 		m.shards[shard] = &shardModel{
-			jobs: map[string]*jobModel{}, series: map[string]*series{}, executions: map[fsm.Identity]*execution{}, leases: map[uint64]*lease{},
-			limits: shardLimits{running: map[keyName]int{}}, level: 1, receipts: map[string]fsm.Item{}, keyHolders: map[string]*jobModel{},
+			jobs: map[string]*jobModel{}, series: map[string]*series{}, executions: map[keys.Identity]*execution{}, leases: map[uint64]*lease{},
+			limits: shardLimits{running: map[keyName]int{}}, level: 1, receipts: map[string]result.Item{}, keyHolders: map[string]*jobModel{},
 			queues: map[string]*storagev1.QueueSettings{}, tasks: map[string]*filterTask{}, audit: map[string]auditRecord{},
 			revived: map[string]*jobModel{},
 		}
@@ -159,11 +162,11 @@ type entry struct {
 	// release is the command that ended the shard's quarantine, or nil.
 	release *storagev1.ReleaseQuarantine
 	// rows are those of the shard after it.
-	rows fsm.Reader
+	rows rows.Reader
 }
 
 // applied updates the model with an applied entry, unless another replica has already reported it.
-func (m *model) applied(by *machine, rows fsm.Reader, index uint64, e *storagev1.Entry, results []fsm.Result) {
+func (m *model) applied(by *machine, r rows.Reader, index uint64, e *storagev1.Entry, results []result.Result) {
 	s := m.shards[by.shard]
 	if s == nil {
 		m.c.fail("M1: shard %d applies entry %d, but its parent is not sealed", by.shard, index)
@@ -175,18 +178,18 @@ func (m *model) applied(by *machine, rows fsm.Reader, index uint64, e *storagev1
 	s.index, s.term = index, max(s.term, e.Term)
 	m.entries++
 	in := entry{
-		c: m.c, shard: by.shard, s: s, term: e.Term, stampMS: e.StampMs, number: m.entries, level: s.level, rows: rows,
+		c: m.c, shard: by.shard, s: s, term: e.Term, stampMS: e.StampMs, number: m.entries, level: s.level, rows: r,
 		tokens: map[uint64]bool{}, given: map[jobVersion]*storagev1.Schedule{}, keyed: map[uint64]keyedCreate{},
 	}
 	for i, cmd := range e.Commands {
 		if results[i].Refusal == nil {
 			in.beforeEvents(cmd, results[i])
-			in.stopped(e, rows, results[i].Leases)
+			in.stopped(e, r, results[i].Leases)
 		}
 	}
 	in.checkFirstRaise(by.n, results)
 	s.clockMS = max(s.clockMS, e.StampMs)
-	fsm.Events(rows, s.offset, func(offset uint64, record *storagev1.EventRecord) bool {
+	query.Events(r, s.offset, func(offset uint64, record *storagev1.EventRecord) bool {
 		if record.Index != index {
 			m.c.fail("shard %d: event record %d is of entry %d, read at %d", by.shard, offset, record.Index, index)
 		}
@@ -198,19 +201,19 @@ func (m *model) applied(by *machine, rows fsm.Reader, index uint64, e *storagev1
 	})
 	for i, cmd := range e.Commands {
 		if results[i].Refusal == nil {
-			in.afterEvents(cmd, results[i], rows)
+			in.afterEvents(cmd, results[i], r)
 		}
 	}
 	if in.release != nil {
-		in.released(rows)
+		in.released(r)
 	}
-	if seal := fsm.SealOf(rows); seal != nil && m.c.layout.Has(by.shard) {
-		m.c.sealed(by.n, split.FromMessage(seal), index, rows)
+	if seal := rows.SealOf(r); seal != nil && m.c.layout.Has(by.shard) {
+		m.c.sealed(by.n, split.FromMessage(seal), index, r)
 	}
 }
 
 // beforeEvents records what an accepted command asked for and received, against which the entry's events are checked.
-func (in *entry) beforeEvents(cmd *storagev1.Command, r fsm.Result) {
+func (in *entry) beforeEvents(cmd *storagev1.Command, r result.Result) {
 	if cmd.LeaderStart != nil {
 		in.leaderStarted()
 	}
@@ -239,7 +242,7 @@ func (in *entry) beforeEvents(cmd *storagev1.Command, r fsm.Result) {
 }
 
 // afterEvents checks an accepted command's result against the state after the entry, and counts the command.
-func (in *entry) afterEvents(cmd *storagev1.Command, r fsm.Result, rows fsm.Reader) {
+func (in *entry) afterEvents(cmd *storagev1.Command, r result.Result, rows rows.Reader) {
 	for k, item := range cmd.GetCreateJobs().GetItems() {
 		in.created(item, r.Items[k])
 	}
@@ -247,7 +250,7 @@ func (in *entry) afterEvents(cmd *storagev1.Command, r fsm.Result, rows fsm.Read
 		in.logged(h, r.Items[k], rows)
 	}
 	for k := range cmd.GetCompletions().GetItems() {
-		if refusal := r.Items[k].Refusal; refusal != nil && refusal.Code == fsm.FailedPrecondition {
+		if refusal := r.Items[k].Refusal; refusal != nil && refusal.Code == result.FailedPrecondition {
 			in.c.count(StaleRefused)
 		}
 	}
@@ -255,7 +258,7 @@ func (in *entry) afterEvents(cmd *storagev1.Command, r fsm.Result, rows fsm.Read
 	in.taskStarted(cmd.StartTask, rows)
 	in.taskStepped(r.Task)
 	in.repaired(cmd, r, rows)
-	if len(r.Items) == 0 || slices.ContainsFunc(r.Items, func(item fsm.Item) bool { return item.Refusal == nil }) {
+	if len(r.Items) == 0 || slices.ContainsFunc(r.Items, func(item result.Item) bool { return item.Refusal == nil }) {
 		cmd.ProtoReflect().Range(func(field protoreflect.FieldDescriptor, _ protoreflect.Value) bool {
 			in.c.report.commands[field.Number()]++
 			return true
@@ -267,7 +270,7 @@ func (in *entry) afterEvents(cmd *storagev1.Command, r fsm.Result, rows fsm.Read
 func (m *model) unfinished() string {
 	for _, shard := range m.c.shardIDs() {
 		s := m.shards[shard]
-		if isDamaged := s.damage.covers(s.index); isDamaged || s.quarantined || s.level < fsm.MaxLevel {
+		if isDamaged := s.damage.covers(s.index); isDamaged || s.quarantined || s.level < bound.MaxLevel {
 			return fmt.Sprintf("shard %d: level %d, in quarantine: %t, damaged: %t", shard, s.level, s.quarantined, isDamaged)
 		}
 		for id, x := range s.executions {

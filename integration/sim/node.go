@@ -6,16 +6,16 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/mesh"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/expand"
+	"github.com/carillon-scheduler/carillon/node/peer"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/node/startup"
-	"github.com/carillon-scheduler/carillon/store"
-
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // maxTurnsInFlight is the number of replica loop iterations (turns) that may be waiting for a disk sync at once.
@@ -80,7 +80,7 @@ type node struct {
 	// dispatcher is the node's dispatcher.
 	dispatcher *dispatcher
 	routing    *routing
-	paths      mesh.Table
+	paths      peer.PathTable
 	// leaderships has an entry for each shard that the node leads.
 	leaderships map[uint32]*leadership
 	permits     *asker
@@ -201,7 +201,7 @@ func (n *node) start() {
 	n.watchdog = newWatchdog(n)
 	n.permits = &asker{n: n}
 	n.dispatcher = newDispatcher(n)
-	n.routing, n.paths = newRouting(n), mesh.Table{}
+	n.routing, n.paths = newRouting(n), peer.PathTable{}
 	n.placement = newPlacement()
 	n.c.logf("%s starts as %s, boot %d", n.name, n.store, n.boots)
 	n.c.plane.joined(n)
@@ -232,7 +232,7 @@ func (n *node) openDisk() (*shard.Map, []replica.ReplicaState, error) {
 }
 
 // openMachine opens a shard's state machine, wrapped so that the model sees every entry.
-func (n *node) openMachine(shard uint32, rows fsm.Reader) replica.Machine {
+func (n *node) openMachine(shard uint32, rows rows.Reader) replica.Machine {
 	return &machine{n: n, shard: shard, inner: fsm.Open(shard, rows)}
 }
 

@@ -4,14 +4,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
 func TestTheDataOfEveryOldReleaseIsRaisedDespiteCrashes(t *testing.T) {
 	testtier.Slow(t)
 	var total Report
-	for seed := range uint64(2 * (fsm.BaseLevel - 1)) {
+	for seed := range uint64(2 * (bound.BaseLevel - 1)) {
 		cfg := Config{Seed: seed, Steps: 6000, StartLevel: 1 + uint32(seed/2), SmallLimits: seed%2 == 1, Splits: seed%3 == 0}
 		r, err := Run(cfg)
 		if err != nil {
@@ -28,7 +28,7 @@ func TestTheDataOfEveryOldReleaseIsRaisedDespiteCrashes(t *testing.T) {
 
 func TestPlantedFaultOfALeaderThatServesAtAnOldLevel(t *testing.T) {
 	cfg := Config{Seed: 1, Steps: 2000, StartLevel: 1}
-	cfg.Faults.Replica.FirstLevel = fsm.BaseLevel - 1
+	cfg.Faults.Replica.FirstLevel = bound.BaseLevel - 1
 	if _, err := Run(cfg); err == nil || !strings.Contains(err.Error(), "leaves it at level") {
 		t.Errorf("got %v", err)
 	}

@@ -1,8 +1,10 @@
 package sim
 
 import (
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -27,12 +29,12 @@ func (w *crew) operate() {
 const maxWaiting = 20
 
 // send is ask for a command that is the same in every attempt.
-func (w *crew) send(shard uint32, cmd *storagev1.Command, answer func(fsm.Result)) {
+func (w *crew) send(shard uint32, cmd *storagev1.Command, answer func(result.Result)) {
 	w.ask(shard, func(*node) *storagev1.Command { return cmd.CloneVT() }, answer)
 }
 
 // ignore discards a result. The model checks the command's effects when it is applied.
-func ignore(fsm.Result) {}
+func ignore(result.Result) {}
 
 // oneOf returns a random one of the choices.
 func oneOf[T any](c *cluster, choices ...T) T { return choices[c.rng.IntN(len(choices))] }
@@ -41,9 +43,9 @@ func oneOf[T any](c *cluster, choices ...T) T { return choices[c.rng.IntN(len(ch
 func (w *crew) findExecutions(state storagev1.ExecutionState) (shard uint32, ids []string) {
 	shard = w.c.randomShard()
 	if n := w.leader(shard); n != nil {
-		found, _ := fsm.ListExecutions(n.rows(shard), &storagev1.Selection{States: []storagev1.ExecutionState{state}}, nil, 3, fsm.MaxBatch)
+		found, _ := query.ListExecutions(n.rows(shard), &storagev1.Selection{States: []storagev1.ExecutionState{state}}, nil, 3, bound.MaxBatch)
 		for _, e := range found {
-			ids = append(ids, fsm.ExecutionID(e))
+			ids = append(ids, keys.ExecutionID(e))
 		}
 	}
 	return shard, ids
@@ -84,7 +86,7 @@ func (w *crew) retryNow() {
 // withHint builds a command from an execution's location on n. It returns nil if the execution is not found there, which a real
 // node would report to its caller.
 func withHint(n *node, shard uint32, id string, build func(hint []byte) *storagev1.Command) *storagev1.Command {
-	if _, hint, ok := fsm.Find(n.rows(shard), id); ok {
+	if _, hint, ok := query.Find(n.rows(shard), id); ok {
 		return build(hint)
 	}
 	return nil

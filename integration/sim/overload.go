@@ -5,8 +5,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -30,7 +32,7 @@ type overload struct {
 type surge struct {
 	shards []uint32
 	// Most jobs have this tenant, queue, priority and fairness key. One in mixedOneIn has random ones.
-	flow       fsm.TimerFlow
+	flow       rows.TimerFlow
 	mixedOneIn int
 	// Each shard gets batchSize jobs per surgeInterval.
 	batchSize int
@@ -42,7 +44,7 @@ type surge struct {
 const (
 	surgeInterval = 100 * millisecond
 	// nearlyMissedMS is the lead of jobs that are missed unless the leader soon fires them or records its backlog.
-	nearlyMissedMS = recordedWithinMS + 500 - fsm.MissedAfterMS
+	nearlyMissedMS = recordedWithinMS + 500 - bound.MissedAfterMS
 )
 
 func startOverload(c *cluster) {
@@ -98,16 +100,16 @@ func (o *overload) beginSurge() {
 // flood creates more overdue jobs than one entry can fire.
 func (o *overload) flood() {
 	s := &surge{
-		shards: []uint32{o.c.randomShard()}, flow: fsm.TimerFlow{Queue: "q0", Tenant: tenants[0]}, mixedOneIn: 100,
-		batchSize: fsm.MaxBatch * 2 / 3, leadMS: -2000,
+		shards: []uint32{o.c.randomShard()}, flow: rows.TimerFlow{Queue: "q0", Tenant: tenants[0]}, mixedOneIn: 100,
+		batchSize: bound.MaxBatch * 2 / 3, leadMS: -2000,
 	}
 	o.createBatch(s)
 	o.createBatch(s)
 }
 
-func (o *overload) randomFlow() fsm.TimerFlow {
+func (o *overload) randomFlow() rows.TimerFlow {
 	c := o.c
-	return fsm.TimerFlow{
+	return rows.TimerFlow{
 		Queue: oneOf(c, "q0", "q0", "q0", "q1", limitedQueue), Tenant: oneOf(c, tenants[:]...), Priority: oneOf[uint32](c, 0, 5, 9),
 		FairnessKey: oneOf(c, "", "a", "b"),
 	}
@@ -124,7 +126,7 @@ func (o *overload) createBatch(s *surge) {
 				items = append(items, item)
 			}
 		}
-		o.w.createInShard(shard, items, func(fsm.Result) {
+		o.w.createInShard(shard, items, func(result.Result) {
 			for _, item := range items {
 				o.jobs = append(o.jobs, job{shard, item.Tenant, item.JobId})
 			}
@@ -197,7 +199,7 @@ func (o *overload) work() {
 func completions(leases []*storagev1.Execution, outcome storagev1.Outcome) *storagev1.Command {
 	all := &storagev1.Completions{}
 	for _, e := range leases {
-		all.Items = append(all.Items, &storagev1.Completion{ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Worker: e.Worker, Outcome: outcome})
+		all.Items = append(all.Items, &storagev1.Completion{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Worker: e.Worker, Outcome: outcome})
 	}
 	return &storagev1.Command{Completions: all}
 }
@@ -232,8 +234,8 @@ func (o *overload) changeOverdueJob() {
 func (o *overload) cancelPending(j job) {
 	o.w.askAbout(j, func(n *node) *storagev1.Command {
 		shard := o.c.home(j)
-		row := fsm.ReadJob(n.rows(shard), j.tenant, j.id)
-		id := fsm.ExecutionID(&storagev1.Execution{
+		row := rows.ReadJob(n.rows(shard), j.tenant, j.id)
+		id := keys.ExecutionID(&storagev1.Execution{
 			Tenant: j.tenant, JobId: j.id, Incarnation: row.GetIncarnation(), Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
 			NominalMs: row.GetSchedule().GetAtMs(),
 		})

@@ -4,8 +4,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -25,17 +27,17 @@ func (in *entry) noteBacklog(cmd *storagev1.Command) {
 	case cmd.GetAdvance().GetDefers():
 		in.c.count(spillPostponed)
 		in.s.backlogs = append(in.s.backlogs, backlogRecord{in.number, in.stampMS})
-	case cmd.LeaderStart != nil && fsm.IsDeferring(fsm.ReadMeta(in.rows), in.stampMS):
+	case cmd.LeaderStart != nil && rows.IsDeferring(rows.ReadMeta(in.rows), in.stampMS):
 		in.c.count(backlogTakenOver)
-	case cmd.SealSplit != nil && fsm.IsDeferring(fsm.ReadMeta(in.rows), in.stampMS):
+	case cmd.SealSplit != nil && rows.IsDeferring(rows.ReadMeta(in.rows), in.stampMS):
 		in.c.count(backlogSplit)
-	case in.level < fsm.BaseLevel && cmd.GetRaiseLevel().GetLevel() == fsm.BaseLevel && fsm.ReadMeta(in.rows).Ready >= backlog:
+	case in.level < bound.BaseLevel && cmd.GetRaiseLevel().GetLevel() == bound.BaseLevel && rows.ReadMeta(in.rows).Ready >= backlog:
 		in.c.count(backlogUpgraded)
 	}
 }
 
 // countTimerPicks counts the leases of a claim that had no ready row.
-func (in *entry) countTimerPicks(claim *storagev1.Claim, r fsm.Result) {
+func (in *entry) countTimerPicks(claim *storagev1.Claim, r result.Result) {
 	if claim == nil || r.Fired == 0 {
 		return
 	}
@@ -49,8 +51,8 @@ func (in *entry) countTimerPicks(claim *storagev1.Claim, r fsm.Result) {
 	}
 }
 
-func identityOfExecution(e *storagev1.Execution) fsm.Identity {
-	id, _ := fsm.ParseExecutionID(fsm.ExecutionID(e)) // it has just been formatted
+func identityOfExecution(e *storagev1.Execution) keys.Identity {
+	id, _ := keys.ParseExecutionID(keys.ExecutionID(e)) // it has just been formatted
 	return id
 }
 
@@ -59,7 +61,7 @@ func (in *entry) checkMissed(j *jobModel, ev *storagev1.Event) {
 	if !strings.HasPrefix(ev.JobId, surgePrefix) || ev.JobVersion != 1 || in.s.series[ev.JobId] != nil || in.s.quarantined {
 		return
 	}
-	missedMS := ev.NominalMs + fsm.MissedAfterMS
+	missedMS := ev.NominalMs + bound.MissedAfterMS
 	wasInBacklog := slices.ContainsFunc(in.s.backlogs, func(b backlogRecord) bool {
 		return b.entry > j.created && b.stampMS > ev.NominalMs+recordedWithinMS && b.stampMS < missedMS-2*clockLimit/millisecond
 	})
@@ -75,18 +77,18 @@ func (in *entry) checkMissed(j *jobModel, ev *storagev1.Event) {
 // have no other effect and that the shard has stopped its clock for missed jobs. waiting has the ids of the jobs
 // whose due timers may wait, and says whether those are before beforeMS.
 func (n *node) overdueTimers(shard uint32, beforeMS int64) (late []string, waiting map[string]bool) {
-	rows := n.rows(shard)
+	r := n.rows(shard)
 	// A cron job that has waited beyond its horizon gets an overdue timer, possibly just after the backlog has ended.
 	isRecent := func(b backlogRecord) bool { return b.stampMS >= beforeMS }
-	mayWait := fsm.IsDeferring(fsm.ReadMeta(rows), n.clockMS()) || slices.ContainsFunc(n.c.model.shards[shard].backlogs, isRecent)
+	mayWait := rows.IsDeferring(rows.ReadMeta(r), n.clockMS()) || slices.ContainsFunc(n.c.model.shards[shard].backlogs, isRecent)
 	waiting = map[string]bool{}
-	rows.Scan([]byte{fsm.KindTimer}, []byte{fsm.KindTimer + 1}, func(key, value []byte) bool {
-		t, err := fsm.DecodeTimer(key, value)
+	r.Scan([]byte{keys.KindTimer}, []byte{keys.KindTimer + 1}, func(key, value []byte) bool {
+		t, err := rows.DecodeTimer(key, value)
 		if err == nil && t.AtMS > max(beforeMS, n.clockMS()) {
 			return false
 		}
 		// A job that catches up one occurrence at a time has a recent timer for an old occurrence.
-		if work, err := fsm.ReadTimerWork(rows, key, value); err == nil && mayWait && work.CanWait {
+		if work, err := rows.ReadTimerWork(r, key, value); err == nil && mayWait && work.CanWait {
 			waiting[jobOfTimer(key)] = t.AtMS < beforeMS || waiting[jobOfTimer(key)]
 		} else if t.AtMS < beforeMS {
 			late = append(late, string(key))
@@ -130,7 +132,7 @@ func (d *dispatcher) checkBacklogCounts() {
 		if at, _ := n.core.Inspect(shard); l == nil || l.quarantined || at.Applying || !b.Exact || d.isRebuilt {
 			continue
 		}
-		if ready := int64(fsm.ReadMeta(n.rows(shard)).GetReady()); b.Ready != ready+due[shard] {
+		if ready := int64(rows.ReadMeta(n.rows(shard)).GetReady()); b.Ready != ready+due[shard] {
 			n.c.fail("D3: shard %d: %s counts a backlog of %d, but %d are ready and %d due", shard, n, b.Ready, ready, due[shard])
 		}
 	}

@@ -8,12 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
-
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 const (
@@ -131,7 +130,7 @@ func (r *partitionRun) keepLease(e *storagev1.Execution, n *node) {
 	n.spawn(func() {
 		ctx, cancel := env{n}.WithTimeout(context.Background(), 2*time.Second)
 		defer cancel()
-		beats := &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing}}}
+		beats := &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing}}}
 		res, err := n.routing.do(ctx, r.shardOf(e.Tenant, e.JobId), &storagev1.Command{Heartbeats: beats})
 		next, pause := n, 100*millisecond
 		switch {
@@ -176,7 +175,7 @@ func (r *partitionRun) runJobThrough(n *node) {
 	})
 	r.require(n, "complete", func(ctx context.Context) bool {
 		done := &storagev1.Completion{
-			ExecutionId: fsm.ExecutionID(leases[0]), Fencing: leases[0].Fencing, Worker: "w", Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
+			ExecutionId: keys.ExecutionID(leases[0]), Fencing: leases[0].Fencing, Worker: "w", Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
 		}
 		if leader := r.byStore(n.routing.leader(shard)); leader != nil {
 			leader.addHint(shard, done)

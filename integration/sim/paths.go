@@ -3,7 +3,7 @@ package sim
 import (
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/internal/server/mesh"
+	"github.com/carillon-scheduler/carillon/node/peer"
 )
 
 // open reports whether traffic passes from one node to another, on the path that the sender has chosen.
@@ -15,7 +15,7 @@ func (w *network) open(from, to *node) bool {
 }
 
 // connects reports whether every relay of a path is running, and every link works in both directions.
-func (w *network) connects(from *node, path mesh.Path, to string) bool {
+func (w *network) connects(from *node, path peer.Path, to string) bool {
 	previous := from.name
 	for _, relay := range path {
 		if !w.linked(previous, relay) || !from.c.isLive(relay) {
@@ -41,17 +41,17 @@ func (n *node) searchPaths() {
 		}
 		if silent := c.now - n.routing.peer(other.store).lastSeen; silent == 0 {
 			n.paths.Reached(other.name)
-		} else if silent > mesh.SilenceLimit.Microseconds() {
+		} else if silent > peer.SilenceLimit.Microseconds() {
 			n.paths.Doubt(other.name)
 		}
 	}
 	for _, p := range n.paths.Tick() {
-		ok, takes := c.isLive(p.Addr) && c.net.connects(n, p.Path, p.Addr), mesh.ProbeTimeout.Microseconds()
+		ok, takes := c.isLive(p.Addr) && c.net.connects(n, p.Path, p.Addr), peer.PathProbeTimeout.Microseconds()
 		if ok {
 			takes = int64(1+len(p.Path)) * c.latency()
 		}
 		n.after(takes, func() {
-			if change := n.paths.Probed(p, ok); change == mesh.Rerouted || change == mesh.Healed {
+			if change := n.paths.Probed(p, ok); change == peer.PathRerouted || change == peer.PathHealed {
 				c.count(PathChanged)
 				c.logf("%s reaches %s through %v", n.name, p.Addr, p.Path)
 			}

@@ -3,9 +3,9 @@ package sim
 import (
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // asker requests the permits that a node's shards lack, one request at a time, with the core of the real implementation. Its
@@ -47,7 +47,7 @@ func (a *asker) carry(asking *dispatch.Asking) {
 		a.askAfter(asking, a.rest)
 		return
 	}
-	results, left := make([]fsm.Result, len(words)), len(words)
+	results, left := make([]result.Result, len(words)), len(words)
 	goOn := func() {
 		left = 0
 		asking.Answered(results)
@@ -60,7 +60,7 @@ func (a *asker) carry(asking *dispatch.Asking) {
 	})
 	for i, w := range words {
 		came := false
-		a.say(w, func(r fsm.Result) {
+		a.say(w, func(r result.Result) {
 			if came || left == 0 || a.n.permits != a {
 				return
 			}
@@ -84,24 +84,24 @@ func (a *asker) askAfter(last *dispatch.Asking, left time.Duration) {
 }
 
 // say sends a permit message to its shard's leader, or sometimes to a former leader, and passes the result to answer.
-func (a *asker) say(w shard.Command, answer func(fsm.Result)) {
+func (a *asker) say(w shard.Command, answer func(result.Result)) {
 	to := a.n.c.leader(w.Shard)
 	if a.n.c.chance(8) {
 		to = a.n.c.crew.leader(w.Shard)
 	}
 	if to == nil {
-		answer(fsm.Result{})
+		answer(result.Result{})
 		return
 	}
 	net := &a.n.c.net
 	net.word(a.n, to, func() {
 		cmd := w.Command.CloneVT()
-		to.core.Propose(shard.Command{Shard: w.Shard, Command: cmd, Done: func(r fsm.Result, err error) {
+		to.core.Propose(shard.Command{Shard: w.Shard, Command: cmd, Done: func(r result.Result, err error) {
 			if to.up() {
 				to.c.checks.acknowledged(to, w.Shard, cmd, r, err)
 			}
 			if err != nil {
-				r = fsm.Result{}
+				r = result.Result{}
 			}
 			net.word(to, a.n, func() { answer(r) })
 		}})

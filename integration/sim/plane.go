@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/control/placement"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/control/placement"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 const (
@@ -133,7 +133,7 @@ func (p *plane) register(n *node) {
 		return
 	}
 	_, err := s.plane.Register(context.Background(), control.Store{
-		ClusterID: clusterID, UUID: n.store, Name: n.name, Addr: n.name, Boots: n.boots, BootID: fmt.Sprint(n.boots), Level: fsm.MaxLevel,
+		ClusterID: clusterID, UUID: n.store, Name: n.name, Addr: n.name, Boots: n.boots, BootID: fmt.Sprint(n.boots), Level: bound.MaxLevel,
 		Locality: control.Locality{Region: n.region},
 	})
 	p.done(n.c)

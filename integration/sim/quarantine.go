@@ -3,10 +3,14 @@ package sim
 import (
 	"math"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/cron/schedule"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/quarantine"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
-	"github.com/carillon-scheduler/carillon/schedule"
-
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -23,13 +27,13 @@ func (w *crew) releaseQuarantine() {
 
 // stepRelease advances the shard's release from quarantine by a few rows, if it has begun.
 func (l *leadership) stepRelease() {
-	c, rows := l.n.c, l.n.rows(l.shard)
-	q := fsm.ReadMeta(rows).GetQuarantine()
+	c, r := l.n.c, l.n.rows(l.shard)
+	q := rows.ReadMeta(r).GetQuarantine()
 	if l.stepping || q.GetMode() == storagev1.ReleaseMode_RELEASE_MODE_UNSPECIFIED {
 		return
 	}
 	step := &storagev1.ReleaseQuarantine{Mode: q.Mode, UntilMs: q.UntilMs, Limit: uint32(c.between(1, 8))}
-	for _, span := range fsm.NextCronRanges(rows, q) {
+	for _, span := range quarantine.NextCronRanges(r, q) {
 		first, last, count, _, err := schedule.Pass(span.Cron, span.FromMS, span.ToMS, math.MaxInt32)
 		if err != nil {
 			c.fail("shard %d: %w", l.shard, err)
@@ -38,7 +42,7 @@ func (l *leadership) stepRelease() {
 			&storagev1.CronCount{Tenant: span.Tenant, JobId: span.JobID, FirstMs: first, LastMs: last, Count: count})
 	}
 	l.stepping = true
-	l.propose(&storagev1.Command{ReleaseQuarantine: step}, func(fsm.Result, error) { l.stepping = false })
+	l.propose(&storagev1.Command{ReleaseQuarantine: step}, func(result.Result, error) { l.stepping = false })
 }
 
 // idleRows is the dispatcher's view of a shard in quarantine, as in package node: its scans find nothing.
@@ -47,7 +51,7 @@ type idleRows struct{ dispatch.Rows }
 func (idleRows) Scan(_, _ []byte, _ func(key, value []byte) bool) {}
 
 // quarantine checks Q1 for an accepted command: a shard in quarantine creates and leases nothing.
-func (in *entry) quarantine(cmd *storagev1.Command, r fsm.Result) {
+func (in *entry) quarantine(cmd *storagev1.Command, r result.Result) {
 	if !in.s.quarantined || in.release != nil {
 		return
 	}
@@ -60,17 +64,17 @@ func (in *entry) quarantine(cmd *storagev1.Command, r fsm.Result) {
 }
 
 // noteRetries records when the retrying executions in a backup of the shard are due.
-func (s *shardModel) noteRetries(rows fsm.Reader) {
+func (s *shardModel) noteRetries(rows rows.Reader) {
 	filter := &storagev1.Selection{States: []storagev1.ExecutionState{storagev1.ExecutionState_EXECUTION_STATE_RETRYING}}
-	retrying, _ := fsm.ListExecutions(rows, filter, nil, math.MaxInt32, math.MaxInt32)
+	retrying, _ := query.ListExecutions(rows, filter, nil, math.MaxInt32, math.MaxInt32)
 	for _, e := range retrying {
-		x := s.executions[fsm.IdentityOf(e)]
+		x := s.executions[keys.IdentityOf(e)]
 		x.retryMS, x.awaitedChildren = e.ReadyMs, e.Suspension.GetChildren() > 0
 	}
 }
 
 // noteQueued records the queued occurrences in a backup of the shard.
-func (s *shardModel) noteQueued(c *cluster, rows fsm.Reader) {
+func (s *shardModel) noteQueued(c *cluster, rows rows.Reader) {
 	for _, x := range s.series {
 		x.readQueued(c, rows)
 	}
@@ -78,7 +82,7 @@ func (s *shardModel) noteQueued(c *cluster, rows fsm.Reader) {
 
 // released checks Q2 after the entry that ends a quarantine: no lease of the old cluster is left. Unless the mode is to run them,
 // neither is any execution or occurrence that the old cluster may have run. Retries that are due later remain.
-func (in *entry) released(rows fsm.Reader) {
+func (in *entry) released(rows rows.Reader) {
 	in.s.quarantined = false
 	if len(in.s.leases) > 0 {
 		in.c.fail("Q2: shard %d was released with %d leases", in.shard, len(in.s.leases))
@@ -97,10 +101,10 @@ func (in *entry) released(rows fsm.Reader) {
 			in.c.fail("Q2: shard %d was released with %s unfinished", in.shard, id)
 		}
 	}
-	waiting, _ := fsm.ListExecutions(rows, &storagev1.Selection{States: []storagev1.ExecutionState{storagev1.ExecutionState_EXECUTION_STATE_WAITING}}, nil, fsm.MaxBatch, math.MaxInt32)
+	waiting, _ := query.ListExecutions(rows, &storagev1.Selection{States: []storagev1.ExecutionState{storagev1.ExecutionState_EXECUTION_STATE_WAITING}}, nil, bound.MaxBatch, math.MaxInt32)
 	for _, e := range waiting {
 		if e.NominalMs <= in.release.UntilMs && isOld(e.JobId) {
-			in.c.fail("Q2: shard %d was released with %s due", in.shard, fsm.ExecutionID(e))
+			in.c.fail("Q2: shard %d was released with %s due", in.shard, keys.ExecutionID(e))
 		}
 	}
 	for id, s := range in.s.series {

@@ -3,12 +3,15 @@ package sim
 import (
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	"github.com/carillon-scheduler/carillon/store"
-
+	"github.com/carillon-scheduler/carillon/node/split"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // read simulates a caller that has just created a job and reads it from a random node. A follower's rows must include
@@ -29,7 +32,7 @@ func (w *crew) read(j acceptedJob) {
 			return // the leader did not respond in time, or there is none
 		}
 		rows := n.rows(j.shard)
-		got, ok := fsm.GetJob(rows, j.tenant, j.id)
+		got, ok := query.GetJob(rows, j.tenant, j.id)
 		if rows.Err() != nil {
 			return // the disk has failed, but the node has not noticed yet
 		}
@@ -66,7 +69,7 @@ func (w *crew) verify() {
 	v := &storagev1.Verify{Id: fmt.Sprintf("verify-%d", w.verifies)}
 	w.ask(c.randomShard(), func(*node) *storagev1.Command {
 		return &storagev1.Command{Verify: v}
-	}, func(fsm.Result) { c.after(c.between(second, 5*second), w.verify) })
+	}, func(result.Result) { c.after(c.between(second, 5*second), w.verify) })
 }
 
 // sight is what a replica computed when it verified its rows.
@@ -102,7 +105,7 @@ func (k *checks) looked(n *node, v replica.Verify, source store.Snapshot) {
 	}
 	rows := store.NewReader(source, v.Shard)
 	seen := sight{chain: chain}
-	seen.sum, seen.rows = fsm.Digest(rows)
+	seen.sum, seen.rows = check.Digest(rows)
 	at := [2]uint64{uint64(v.Shard), v.Index}
 	first, known := k.sights[at]
 	if !known {
@@ -119,14 +122,14 @@ func (k *checks) looked(n *node, v replica.Verify, source store.Snapshot) {
 }
 
 // recount checks that a shard's rows are consistent with each other.
-func (c *cluster) recount(n *node, shard uint32, rows fsm.Reader) {
-	fsm.Check(rows, func(v fsm.Violation) { c.fail("verify: shard %d on %s: %s", shard, n, v) })
+func (c *cluster) recount(n *node, shard uint32, rows rows.Reader) {
+	check.Shard(rows, func(v check.Violation) { c.fail("verify: shard %d on %s: %s", shard, n, v) })
 }
 
 // loseRow deletes one job's row from the node's disk.
 func (n *node) loseRow(shard uint32) {
 	b := n.engine.NewBatch()
-	n.rows(shard).Scan([]byte{fsm.KindJob}, []byte{fsm.KindJob + 1}, func(key, _ []byte) bool {
+	n.rows(shard).Scan([]byte{keys.KindJob}, []byte{keys.KindJob + 1}, func(key, _ []byte) bool {
 		b.Delete(store.AppendKey(nil, shard, key))
 		return false
 	})

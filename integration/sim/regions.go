@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/control/placement"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/control/placement"
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
 

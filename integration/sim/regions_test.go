@@ -4,11 +4,10 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
-
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // regionSteps is how many times more steps a run with regions has, so that several switchovers fit in.
@@ -94,7 +93,7 @@ func (s *script) commitTime(shard uint32) int64 {
 		s.until("the shard has a leader", func() bool { return s.leader(shard) != nil })
 		n, isDone := s.leader(shard), false
 		id, _ := s.crew.key()
-		n.propose(shard, &storagev1.Command{Verify: &storagev1.Verify{Id: id}}, func(_ fsm.Result, err error) {
+		n.propose(shard, &storagev1.Command{Verify: &storagev1.Verify{Id: id}}, func(_ result.Result, err error) {
 			isDone, committed = true, err == nil
 		})
 		n.poke()

@@ -5,8 +5,12 @@ import (
 	"math"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -25,17 +29,17 @@ func (w *crew) damageShard() {
 }
 
 // damage removes a row that can be derived from others, or miscounts the jobs. The choice depends only on the rows and the index.
-func damage(s fsm.State, meta *storagev1.Meta, index uint64) {
-	var keys [][]byte
-	kind := []byte{fsm.KindTimer, fsm.KindTimer, fsm.KindExpiry, fsm.KindMeta}[index%4]
+func damage(s rows.State, meta *storagev1.Meta, index uint64) {
+	var rowKeys [][]byte
+	kind := []byte{keys.KindTimer, keys.KindTimer, keys.KindExpiry, keys.KindMeta}[index%4]
 	s.Scan([]byte{kind}, []byte{kind + 1}, func(key, value []byte) bool {
 		if isDerived(key, value) {
-			keys = append(keys, bytes.Clone(key))
+			rowKeys = append(rowKeys, bytes.Clone(key))
 		}
 		return true
 	})
-	if len(keys) > 0 {
-		s.Delete(keys[index/4%uint64(len(keys))])
+	if len(rowKeys) > 0 {
+		s.Delete(rowKeys[index/4%uint64(len(rowKeys))])
 		return
 	}
 	meta.Jobs += 3
@@ -43,13 +47,13 @@ func damage(s fsm.State, meta *storagev1.Meta, index uint64) {
 }
 
 func isDerived(key, value []byte) bool {
-	if key[0] != fsm.KindTimer {
+	if key[0] != keys.KindTimer {
 		// The expiry row of a one-shot job is the only record that its dead letter was purged.
 		const subkind, oneShot = 1 + 8, 'o'
-		return key[0] == fsm.KindExpiry && key[subkind] != oneShot
+		return key[0] == keys.KindExpiry && key[subkind] != oneShot
 	}
-	t, err := fsm.DecodeTimer(key, value)
-	return err == nil && t.Kind != fsm.TimerOneShot && t.Kind != fsm.TimerRetry // These two hold their executions.
+	t, err := rows.DecodeTimer(key, value)
+	return err == nil && t.Kind != keys.TimerOneShot && t.Kind != keys.TimerRetry // These two hold their executions.
 }
 
 // repairShard runs an operator who diagnoses and repairs a shard while it is damaged. The diagnosis may come from a stale replica,
@@ -61,17 +65,17 @@ func (w *crew) repairShard(shard uint32) {
 		w.repairShard(s.Other)
 		return
 	}
-	again := func(fsm.Result) { c.after(c.between(100*millisecond, second), func() { w.repairShard(shard) }) }
+	again := func(result.Result) { c.after(c.between(100*millisecond, second), func() { w.repairShard(shard) }) }
 	n := w.leader(shard)
 	if s := c.model.shards[shard]; !s.damage.covers(s.index) || n == nil || n.failed || n.lacksChild(shard) {
-		again(fsm.Result{})
+		again(result.Result{})
 		return
 	}
-	d := fsm.Diagnose(n.rows(shard))
+	d := check.Diagnose(n.rows(shard))
 	if len(d.Losses) > 0 {
 		c.fail("D1: shard %d on %s cannot be repaired: %v", shard, n, d.Losses)
 	}
-	repair := &storagev1.Repair{Rows: d.Rows[:min(len(d.Rows), fsm.MaxRepairRows)]}
+	repair := &storagev1.Repair{Rows: d.Rows[:min(len(d.Rows), bound.MaxRepairRows)]}
 	if len(d.Rows) == 0 {
 		repair.Recount = d.Recount
 	}
@@ -102,7 +106,7 @@ func (d *damagedRanges) begin(index uint64) {
 }
 
 // repaired records damage, and its end once a repair has left the rows consistent.
-func (in *entry) repaired(cmd *storagev1.Command, r fsm.Result, rows fsm.Reader) {
+func (in *entry) repaired(cmd *storagev1.Command, r result.Result, rows rows.Reader) {
 	s := in.s
 	if cmd.RequestId == damageRequest {
 		s.damage.begin(s.index)
@@ -113,18 +117,18 @@ func (in *entry) repaired(cmd *storagev1.Command, r fsm.Result, rows fsm.Reader)
 	if cmd.Repair.Recount != nil {
 		in.c.count(CountersRepaired)
 	}
-	if slices.ContainsFunc(r.Items, func(item fsm.Item) bool { return !item.Duplicate }) {
+	if slices.ContainsFunc(r.Items, func(item result.Item) bool { return !item.Duplicate }) {
 		in.c.count(RowsRepaired)
 	}
 	// A usage count that is still in progress can make the counters wrong again when it is applied after the repair.
-	isCountingUsage := len(fsm.UsageBefore(rows, always).GetItems()) > 0
+	isCountingUsage := len(permits.UsageBefore(rows, always).GetItems()) > 0
 	if isConsistent(rows) && !isCountingUsage {
 		s.damage[len(s.damage)-1].to = s.index
 	}
 }
 
-func isConsistent(rows fsm.Reader) bool {
+func isConsistent(rows rows.Reader) bool {
 	consistent := true
-	fsm.Check(rows, func(fsm.Violation) { consistent = false })
+	check.Shard(rows, func(check.Violation) { consistent = false })
 	return consistent
 }

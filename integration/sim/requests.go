@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-
+	"github.com/carillon-scheduler/carillon/fsm/quarantine"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // request is a client's command, which is retried until there is a result.
@@ -18,17 +18,17 @@ type request struct {
 	// returns nil, the request ends with an empty result.
 	build  func(*node) *storagev1.Command
 	source func() uint32
-	answer func(fsm.Result)
+	answer func(result.Result)
 }
 
 // ask sends a command for a shard through the router of a random node.
-func (w *crew) ask(shard uint32, build func(*node) *storagev1.Command, answer func(fsm.Result)) {
+func (w *crew) ask(shard uint32, build func(*node) *storagev1.Command, answer func(result.Result)) {
 	w.waiting++
 	w.try(request{shard, build, func() uint32 { return shard }, answer})
 }
 
 // askAbout is ask for a command that is built from the rows of a job, wherever splits have taken them.
-func (w *crew) askAbout(j job, build func(*node) *storagev1.Command, answer func(fsm.Result)) {
+func (w *crew) askAbout(j job, build func(*node) *storagev1.Command, answer func(result.Result)) {
 	w.waiting++
 	w.try(request{j.shard, build, func() uint32 { return w.c.home(j) }, answer})
 }
@@ -41,7 +41,7 @@ func (c *cluster) anyNode() *node { return c.nodes[c.rng.IntN(len(c.nodes))] }
 // tryAt makes one attempt through n, and any further ones through random nodes.
 func (w *crew) tryAt(ctx context.Context, n *node, req request) {
 	c, open := w.c, true
-	answer := func(r fsm.Result) {
+	answer := func(r result.Result) {
 		open = false
 		w.waiting--
 		req.answer(r)
@@ -60,7 +60,7 @@ func (w *crew) tryAt(ctx context.Context, n *node, req request) {
 	}
 	cmd := req.build(w.leaderKnownTo(n, req.source()))
 	if cmd == nil {
-		answer(fsm.Result{})
+		answer(result.Result{})
 		return
 	}
 	n.spawn(func() {
@@ -79,7 +79,7 @@ func (w *crew) tryAt(ctx context.Context, n *node, req request) {
 			case shard.IsRetired(err) && c.layout.IsRetired(req.shard):
 				open = false
 				w.repeatForChildren(req.shard, cmd, answer)
-			case r.Refusal != nil && r.Refusal.Message == fsm.QuarantineRefusal().Message: // retried after the timeout
+			case r.Refusal != nil && r.Refusal.Message == quarantine.Refusal().Message: // retried after the timeout
 			case err != nil, isMoved(r) && cmd.Repair == nil: // an outdated repair needs a new diagnosis
 				c.after(c.between(10*millisecond, 100*millisecond), again)
 			default:
@@ -90,25 +90,25 @@ func (w *crew) tryAt(ctx context.Context, n *node, req request) {
 }
 
 // repeatForChildren repeats a command about a whole shard that has been split, as its caller in a real node does.
-func (w *crew) repeatForChildren(parent uint32, cmd *storagev1.Command, answer func(fsm.Result)) {
+func (w *crew) repeatForChildren(parent uint32, cmd *storagev1.Command, answer func(result.Result)) {
 	switch s, _ := w.c.layout.SplitOf(parent); {
 	case cmd.Repair != nil: // each child needs a diagnosis of its own
-		answer(fsm.Result{})
+		answer(result.Result{})
 	case cmd.PutAudit != nil:
 		w.send(s.Heir, cmd, answer)
 	default:
-		w.send(s.Heir, cmd, func(fsm.Result) { w.send(s.Other, cmd, answer) })
+		w.send(s.Heir, cmd, func(result.Result) { w.send(s.Other, cmd, answer) })
 	}
 }
 
-func isSealed(r fsm.Result) bool { return r.Refusal != nil && r.Refusal.Code == fsm.Sealed }
+func isSealed(r result.Result) bool { return r.Refusal != nil && r.Refusal.Code == result.Sealed }
 
 // isMoved reports whether the leader's hint was out of date.
-func isMoved(r fsm.Result) bool {
+func isMoved(r result.Result) bool {
 	if r.Refusal != nil {
-		return r.Refusal.Code == fsm.Moved || r.Refusal.Code == fsm.StaleTerm
+		return r.Refusal.Code == result.Moved || r.Refusal.Code == result.StaleTerm
 	}
-	return len(r.Items) == 1 && r.Items[0].Refusal != nil && r.Items[0].Refusal.Code == fsm.Moved
+	return len(r.Items) == 1 && r.Items[0].Refusal != nil && r.Items[0].Refusal.Code == result.Moved
 }
 
 // leader returns the shard's leader according to a random node, or nil if that node is down or stalled.

@@ -3,7 +3,10 @@ package sim
 import (
 	"cmp"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/partition"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -11,7 +14,7 @@ import (
 // moment, so the model stays valid. Clients survive, and send their retries and old lease tokens to the new cluster. It returns
 // false and does nothing if some shard's latest rows cannot be read now.
 func (c *cluster) disaster() bool {
-	sources := map[uint32]fsm.Reader{}
+	sources := map[uint32]rows.Reader{}
 	for _, n := range c.nodes {
 		if !n.up() || n.failed {
 			continue
@@ -51,23 +54,23 @@ func (c *cluster) disaster() bool {
 }
 
 // partition returns a disk with the rows that a restore makes of the sources.
-func (c *cluster) partition(sources map[uint32]fsm.Reader) (*store.Memory, error) {
+func (c *cluster) partition(sources map[uint32]rows.Reader) (*store.Memory, error) {
 	engine := store.OpenMemory()
-	cfg := fsm.PartitionConfig{
+	cfg := partition.Config{
 		BackupMS: map[uint32]int64{}, NowMicros: uint64(c.trueMS() * millisecond),
-		Open: func(shard uint32) fsm.PartitionRows {
+		Open: func(shard uint32) partition.Rows {
 			return restoredRows{store.NewReader(engine, shard), c, engine, shard}
 		},
 	}
 	for _, shard := range c.layout.Slots() {
 		cfg.From, cfg.To, cfg.BackupMS[shard] = append(cfg.From, shard), append(cfg.To, shard), c.trueMS()
 	}
-	p, err := fsm.NewPartition(cfg)
+	p, err := partition.New(cfg)
 	if err != nil {
 		return nil, err
 	}
 	for _, shard := range c.shardIDs() {
-		sources[shard].Scan([]byte{fsm.KindTruncated + 1}, nil, func(key, value []byte) bool {
+		sources[shard].Scan([]byte{keys.KindTruncated + 1}, nil, func(key, value []byte) bool {
 			err = cmp.Or(err, p.Add(shard, key, value))
 			return true
 		})
@@ -80,7 +83,7 @@ func (c *cluster) partition(sources map[uint32]fsm.Reader) (*store.Memory, error
 
 // restoredRows is a shard that a restore writes.
 type restoredRows struct {
-	fsm.Reader
+	rows.Reader
 	c      *cluster
 	engine *store.Memory
 	shard  uint32
@@ -96,14 +99,14 @@ func (r restoredRows) Set(key, value []byte) {
 
 // restored adapts the model to a restore: logs, events and rate limits start again, and every shard is in quarantine and has the
 // newest settings that any shard had.
-func (m *model) restored(backup map[uint32]fsm.Reader) {
+func (m *model) restored(backup map[uint32]rows.Reader) {
 	clear(m.limits.paces)
 	for shard, s := range m.shards {
 		s.noteRetries(backup[shard])
 		s.noteQueued(m.c, backup[shard])
 		wasDamaged := s.damage.covers(s.index)
 		s.index, s.term, s.offset, s.standstills, s.damage, s.cancelledHeirs = 0, 0, 0, nil, nil, nil
-		s.quarantined, s.level, s.backlogs = true, fsm.MaxLevel, nil
+		s.quarantined, s.level, s.backlogs = true, bound.MaxLevel, nil
 		if wasDamaged {
 			s.damage.begin(0)
 		}

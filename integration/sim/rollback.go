@@ -3,7 +3,7 @@ package sim
 import (
 	"maps"
 
-	"github.com/carillon-scheduler/carillon/internal/server/lineage"
+	"github.com/carillon-scheduler/carillon/node/lineage"
 	"github.com/carillon-scheduler/carillon/store"
 )
 

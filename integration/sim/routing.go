@@ -4,15 +4,14 @@ import (
 	"context"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/server/tuning"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/regroup"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/node/route"
-
+	"github.com/carillon-scheduler/carillon/node/tuning"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // routing holds a node's real router, regrouper, poller and route service. It does for them what package node does in production: it
@@ -20,7 +19,7 @@ import (
 type routing struct {
 	n       *node
 	router  *route.Router
-	splits  *regroup.Regrouper
+	splits  *shard.Regrouper
 	poller  *route.Poller
 	service nodeService
 
@@ -47,7 +46,7 @@ type announcedLeader struct {
 
 func newRouting(n *node) *routing {
 	c := n.c
-	r := &routing{n: n, splits: regroup.New(n.shards, env{n}), announced: map[uint32]announcedLeader{}, idle: true}
+	r := &routing{n: n, splits: shard.NewRegrouper(n.shards, env{n}), announced: map[uint32]announcedLeader{}, idle: true}
 	r.router = route.New(route.Config{
 		Self: n.store, Local: local{n}, Leader: r.leader, Env: env{n}, Logger: c.logger,
 		Dial: func(store string) (string, bool) { return store, true },
@@ -68,7 +67,7 @@ func newRouting(n *node) *routing {
 
 // do sends a command to its shard. A real node lets the completions of mostly idle workers wait for the next tick; here a random
 // half of all completions may.
-func (r *routing) do(ctx context.Context, shardID uint32, cmd *storagev1.Command) (fsm.Result, error) {
+func (r *routing) do(ctx context.Context, shardID uint32, cmd *storagev1.Command) (result.Result, error) {
 	if cmd.Completions == nil || r.n.c.rng.IntN(2) == 0 {
 		return r.splits.Do(ctx, shardID, cmd, r.router.DoAll)
 	}
@@ -209,7 +208,7 @@ func (l local) Propose(ctx context.Context, cmds []shard.Command, canWait bool) 
 			return
 		}
 		for _, p := range proposals {
-			n.core.Propose(shard.Command{Shard: p.Shard, Command: p.Command, Done: func(r fsm.Result, err error) {
+			n.core.Propose(shard.Command{Shard: p.Shard, Command: p.Command, Done: func(r result.Result, err error) {
 				if n.up() {
 					n.c.checks.acknowledged(n, p.Shard, p.Command, r, err)
 				}
@@ -225,7 +224,7 @@ func (l local) submit(ctx context.Context, cmds []shard.Command, propose func([]
 	outcomes := slices.Repeat([]shard.Outcome{{Err: replica.ErrAmbiguous}}, len(cmds))
 	proposals := make([]shard.Command, len(cmds))
 	for i, cmd := range cmds {
-		proposals[i] = shard.Command{Shard: cmd.Shard, Command: cmd.Command, Done: func(r fsm.Result, err error) {
+		proposals[i] = shard.Command{Shard: cmd.Shard, Command: cmd.Command, Done: func(r result.Result, err error) {
 			outcomes[i] = shard.Outcome{Result: r, Err: err}
 			pending--
 		}}
@@ -263,7 +262,7 @@ func (l local) Release(leases []*storagev1.Execution) {
 }
 
 // View serves only stale reads, which is all that commands and claims need.
-func (l local) View(_ context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
+func (l local) View(_ context.Context, shard uint32, stale bool, fn func(rows.Reader) error) error {
 	if !stale {
 		panic("the simulation serves no linearizable reads through the router")
 	}

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // A poll that begins while its node leads every shard must still get work after the leaderships have moved.

@@ -4,8 +4,9 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -39,7 +40,7 @@ func playOn(t *testing.T, nodes int, cfg Config, test func(s *script)) {
 	}
 	s.plane.start(s.cluster)
 	s.until("every shard is led", s.led)
-	s.until("every shard is at the newest level", func() bool { return s.atLevel(fsm.MaxLevel) })
+	s.until("every shard is at the newest level", func() bool { return s.atLevel(bound.MaxLevel) })
 	test(s)
 	s.pass(second)
 }
@@ -70,10 +71,10 @@ func (s *script) goOn() {
 }
 
 // ask asks a shard's leader and waits for the answer.
-func (s *script) ask(shard uint32, cmd *storagev1.Command) (answer fsm.Result) {
+func (s *script) ask(shard uint32, cmd *storagev1.Command) (answer result.Result) {
 	s.t.Helper()
 	answered := false
-	s.crew.ask(shard, func(*node) *storagev1.Command { return cmd.CloneVT() }, func(r fsm.Result) { answer, answered = r, true })
+	s.crew.ask(shard, func(*node) *storagev1.Command { return cmd.CloneVT() }, func(r result.Result) { answer, answered = r, true })
 	s.until("a request is answered", func() bool { return answered })
 	return answer
 }
@@ -90,7 +91,7 @@ func (s *script) create(id string, schedule *storagev1.Schedule, edit func(*stor
 }
 
 // made asks for a job to be made, and says what came of it.
-func (s *script) made(item *storagev1.CreateJob) fsm.Item {
+func (s *script) made(item *storagev1.CreateJob) result.Item {
 	s.t.Helper()
 	cmd := &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{item}}}
 	return s.ask(s.shardOf(item.Tenant, item.JobId), cmd).Items[0]
@@ -147,26 +148,26 @@ func (s *script) lease(name string) (e *storagev1.Execution) {
 }
 
 // complete has a worker say that it succeeded.
-func (s *script) complete(e *storagev1.Execution) fsm.Item {
+func (s *script) complete(e *storagev1.Execution) result.Item {
 	s.t.Helper()
 	return s.end(e, storagev1.Outcome_OUTCOME_SUCCEEDED)
 }
 
-func (s *script) end(e *storagev1.Execution, outcome storagev1.Outcome) fsm.Item {
+func (s *script) end(e *storagev1.Execution, outcome storagev1.Outcome) result.Item {
 	s.t.Helper()
-	done := &storagev1.Completion{ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Worker: e.Worker, Outcome: outcome}
-	answered, item := false, fsm.Item{}
+	done := &storagev1.Completion{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Worker: e.Worker, Outcome: outcome}
+	answered, item := false, result.Item{}
 	j := job{s.shardOf(e.Tenant, e.JobId), e.Tenant, e.JobId}
-	s.crew.askAbout(j, s.crew.completion(j, done), func(r fsm.Result) { answered, item = true, r.Items[0] })
+	s.crew.askAbout(j, s.crew.completion(j, done), func(r result.Result) { answered, item = true, r.Items[0] })
 	s.until("a completion is answered", func() bool { return answered })
 	return item
 }
 
 // beat has a worker say that it lives.
-func (s *script) beat(e *storagev1.Execution) fsm.Item {
+func (s *script) beat(e *storagev1.Execution) result.Item {
 	s.t.Helper()
 	return s.ask(s.shardOf(e.Tenant, e.JobId), &storagev1.Command{Heartbeats: &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{
-		ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing,
+		ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing,
 	}}}}).Items[0]
 }
 

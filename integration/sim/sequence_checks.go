@@ -3,8 +3,8 @@ package sim
 import (
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -31,7 +31,7 @@ func newSequences() sequences {
 }
 
 // note records the sequences that accepted creates ask for.
-func (s sequences) note(cmd *storagev1.CreateJobs, r fsm.Result) {
+func (s sequences) note(cmd *storagev1.CreateJobs, r result.Result) {
 	for i, item := range cmd.GetItems() {
 		if q := item.Template.GetSequence(); q != nil && r.Items[i].Refusal == nil && !r.Items[i].Duplicate {
 			s.members[item.JobId] = &sequenceMember{
@@ -94,7 +94,7 @@ func (in *entry) regainedPosition(m *sequenceMember, ev *storagev1.Event) bool {
 	if i < 0 {
 		return false
 	}
-	if e, _, _ := fsm.Find(in.rows, identityOf(ev).String()); e.GetSequencePosition() != m.incarnation {
+	if e, _, _ := query.Find(in.rows, identityOf(ev).String()); e.GetSequencePosition() != m.incarnation {
 		return false
 	}
 	order[m.sequence] = slices.Insert(order[m.sequence], i, m)

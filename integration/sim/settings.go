@@ -3,10 +3,10 @@ package sim
 import (
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/tuning"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/node/tuning"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -34,7 +34,7 @@ func (c *cluster) replicaSettings() replica.Config {
 	if c.cfg.Archive {
 		cfg.ArchiveLogBytes = 8 << 10 << c.rng.IntN(6)
 	}
-	cfg.Cache = store.NewCache(cacheBytes, fsm.KindReady, fsm.KindLeased)
+	cfg.Cache = store.NewCache(cacheBytes, keys.KindReady, keys.KindLeased)
 	return cfg
 }
 

@@ -3,11 +3,12 @@ package sim
 import (
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/store"
-
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // These are the time limits of the liveness check L1. After faults stop, every shard must be served within ledWithin, no timer
@@ -87,12 +88,12 @@ func (c *cluster) heal() {
 func (w *crew) finish() {
 	for _, j := range w.jobs {
 		if w.paused[j.id] {
-			w.pause(j, storagev1.JobState_JOB_STATE_ACTIVE, func(fsm.Result) {})
+			w.pause(j, storagev1.JobState_JOB_STATE_ACTIVE, func(result.Result) {})
 		}
 	}
 	for _, shard := range w.c.shardIDs() {
 		for what := range frozen {
-			w.freeze(shard, what, false, func(fsm.Result) {})
+			w.freeze(shard, what, false, func(result.Result) {})
 		}
 	}
 	w.limitForGood()
@@ -175,11 +176,11 @@ func (c *cluster) left() string {
 		if n == nil {
 			return fmt.Sprintf("shard %d is not led", shard)
 		}
-		meta := fsm.ReadMeta(n.rows(shard))
+		meta := rows.ReadMeta(n.rows(shard))
 		if alive := meta.Waiting + meta.Ready + meta.Leased + meta.Retrying + meta.Held + meta.Parked + meta.Blocked + meta.Running; alive > 0 {
 			return fmt.Sprintf("shard %d: %d executions are alive: %v", shard, alive, meta)
 		}
-		for _, t := range fsm.Tasks(n.rows(shard)) {
+		for _, t := range rows.Tasks(n.rows(shard)) {
 			if !t.Finished {
 				return fmt.Sprintf("shard %d: task {%v} is unfinished", shard, t)
 			}
@@ -256,7 +257,7 @@ func (c *cluster) accepted(rows *store.Reader, n *node, shard uint32) {
 		if c.home(a.job) != shard {
 			continue
 		}
-		if j, ok := fsm.GetJob(rows, a.tenant, a.id); !ok || j.Job.Incarnation < a.incarnation {
+		if j, ok := query.GetJob(rows, a.tenant, a.id); !ok || j.Job.Incarnation < a.incarnation {
 			c.fail("S1: job %s, incarnation %d, was acknowledged and is not in shard %d on %s", a.id, a.incarnation, shard, n)
 		}
 	}

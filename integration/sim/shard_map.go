@@ -3,8 +3,8 @@ package sim
 import (
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -24,7 +24,7 @@ func firstMap(cfg Config) *shard.Map {
 	if cfg.Splits {
 		return shard.EvenMap(1, ids[:1+cfg.Seed/4%2]...)
 	}
-	m, err := shard.NewMap(1, ids, [fsm.Slots]uint32(slices.Repeat(ids, fsm.Slots/len(ids))))
+	m, err := shard.NewMap(1, ids, [keys.Slots]uint32(slices.Repeat(ids, keys.Slots/len(ids))))
 	if err != nil {
 		panic(err) // cannot happen: the arguments are constant
 	}

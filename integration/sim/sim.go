@@ -13,14 +13,15 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/node/route"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
-	"github.com/cespare/xxhash/v2"
 )
 
 // Virtual time is in microseconds since the start of a run.
@@ -49,8 +50,8 @@ type Config struct {
 	Standstills bool
 	// Rollbacks restores disks from earlier copies.
 	Rollbacks bool
-	// StartLevel is the state machine level of the new cluster. It is raised to fsm.MaxLevel during the run. 0 means fsm.MaxLevel.
-	// Below fsm.BaseLevel, an old release stores jobs first, and then all its nodes are killed.
+	// StartLevel is the state machine level of the new cluster. It is raised to bound.MaxLevel during the run. 0 means bound.MaxLevel.
+	// Below bound.BaseLevel, an old release stores jobs first, and then all its nodes are killed.
 	StartLevel uint32
 	// SmallLimits replaces production settings with tiny ones, so that a short run truncates logs and fills caches and queues.
 	SmallLimits bool
@@ -256,7 +257,7 @@ func newCluster(cfg Config) *cluster {
 		cfg: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 2)), logger: slog.New(slog.DiscardHandler), layout: firstMap(cfg), busy: true,
 		net: network{cut: map[[2]string]bool{}}, checks: newChecks(), claims: claimLedger{}, report: Report{Seed: cfg.Seed},
 	}
-	c.level = cmp.Or(cfg.StartLevel, fsm.MaxLevel)
+	c.level = cmp.Or(cfg.StartLevel, bound.MaxLevel)
 	c.plane, c.everyShard = newPlane(c.layout), c.shardIDs()
 	c.trace.Reset()
 	c.model = newModel(c)

@@ -10,8 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -41,7 +40,7 @@ func configOf(seed uint64) Config {
 		Seed: seed, Steps: *steps, SmallLimits: oneIn(2), Standstills: oneIn(5), Rollbacks: oneIn(5), Restore: oneIn(5), Damage: oneIn(5),
 	}
 	if oneIn(4) {
-		cfg.StartLevel = 1 + rng.Uint32N(fsm.MaxLevel-1)
+		cfg.StartLevel = 1 + rng.Uint32N(bound.MaxLevel-1)
 	}
 	cfg.NoRelays = oneIn(3)
 	if cfg.Splits = seed > seedsWithoutSplits && !oneIn(3); cfg.Splits {

@@ -3,8 +3,8 @@ package sim
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 func TestASingleNodeRecoversFromEveryFault(t *testing.T) {
@@ -35,7 +35,7 @@ func TestASingleNodeStartsAfterACrashAtAnyMomentOfASplit(t *testing.T) {
 				}
 				interruptedRemovals += restarted.engine.Unsynced() // nothing else writes during a start
 			}
-			_, exists := n.rows(1).Get([]byte{fsm.KindConfState})
+			_, exists := n.rows(1).Get([]byte{keys.KindConfState})
 			return !exists
 		})
 		if interruptedRemovals == 0 {

@@ -5,8 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -53,7 +52,7 @@ func (s *script) keepWriting() {
 		for _, n := range s.nodes {
 			if n.leads(shard) {
 				n.after(1, func() {
-					n.propose(shard, &storagev1.Command{Housekeep: &storagev1.Housekeep{}}, func(fsm.Result, error) {})
+					n.propose(shard, &storagev1.Command{Housekeep: &storagev1.Housekeep{}}, func(result.Result, error) {})
 					n.poke()
 				})
 			}

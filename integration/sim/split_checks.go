@@ -5,12 +5,12 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/partition"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // Splits add three checks to those that simply continue in the children:
@@ -21,7 +21,7 @@ import (
 //	M3  Every split ends, with the same outcome in the parent's log and in the control plane, and leaves no rows behind.
 
 // sealed replaces a parent by its children in the true map, the model and the checks. n is the first node to apply the seal.
-func (c *cluster) sealed(n *node, split shard.Split, index uint64, rows fsm.Reader) {
+func (c *cluster) sealed(n *node, split shard.Split, index uint64, r rows.Reader) {
 	next, err := c.layout.Apply(split)
 	if err != nil {
 		c.fail("M1: %w", err)
@@ -36,7 +36,7 @@ func (c *cluster) sealed(n *node, split shard.Split, index uint64, rows fsm.Read
 	}
 	c.layout, c.everyShard = next, append(c.everyShard, split.Heir, split.Other)
 	c.model.divide(split)
-	born := func(child uint32, rows fsm.Reader) {
+	born := func(child uint32, rows rows.Reader) {
 		c.checks.inherit(split.Parent, child, birth{index, hashRows(rows)})
 		if !parent.damage.covers(index) {
 			c.recount(n, child, rows)
@@ -44,7 +44,7 @@ func (c *cluster) sealed(n *node, split shard.Split, index uint64, rows fsm.Read
 			c.model.shards[child].damage.begin(index)
 		}
 	}
-	heirRows, otherRows := fsm.SplitViews(rows)
+	heirRows, otherRows := partition.SplitViews(r)
 	born(split.Heir, heirRows)
 	born(split.Other, otherRows)
 }

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/split"
-
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/node/split"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 const (
@@ -38,7 +38,7 @@ func (w *crew) operateSplits() {
 
 func (c *cluster) hasPostponedSpill(shard uint32) bool {
 	n := c.leader(shard)
-	return n != nil && fsm.IsDeferring(fsm.ReadMeta(n.rows(shard)), n.clockMS())
+	return n != nil && rows.IsDeferring(rows.ReadMeta(n.rows(shard)), n.clockMS())
 }
 
 // startSplit serves an operator's request, which may be refused. It must run as a task.
@@ -51,7 +51,7 @@ func (n *node) startSplit(parent uint32) {
 	metas := map[uint32]*storagev1.Meta{}
 	for _, id := range state.Map.Shards() {
 		if leader := c.leader(id); leader != nil {
-			metas[id] = fsm.ReadMeta(leader.rows(id))
+			metas[id] = rows.ReadMeta(leader.rows(id))
 		}
 	}
 	n.collectReports(state, parent, "")
@@ -134,7 +134,7 @@ func (c *cluster) repeatLater(parent uint32, cmd *storagev1.Command) {
 	})
 }
 
-func (n *node) sendOnce(shard uint32, cmd *storagev1.Command) (fsm.Result, error) {
+func (n *node) sendOnce(shard uint32, cmd *storagev1.Command) (result.Result, error) {
 	ctx, cancel := env{n}.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	return n.routing.do(ctx, shard, cmd)

@@ -1,6 +1,6 @@
 package sim
 
-import "github.com/carillon-scheduler/carillon/internal/server/backend"
+import "github.com/carillon-scheduler/carillon/shard/backend"
 
 // maxLull is how long faults pause for a split that does not reach the awaited phase.
 const maxLull = 4 * second

@@ -4,8 +4,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // divide gives each child of a split its part of the parent's model, so that every check continues across the split. It goes by the
@@ -22,7 +22,7 @@ func (m *model) divide(split shard.Split) {
 
 // part returns the model of a child that owns some of the shard's jobs, without events and audit records.
 func (s *shardModel) part(owns func(jobID string) bool) *shardModel {
-	ownsExecution := func(id fsm.Identity) bool { return owns(id.JobID) }
+	ownsExecution := func(id keys.Identity) bool { return owns(id.JobID) }
 	child := &shardModel{
 		index: s.index, term: s.term, since: s.since, clockMS: s.clockMS, fencing: s.fencing, level: s.level,
 		backlogs: slices.Clone(s.backlogs),

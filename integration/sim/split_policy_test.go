@@ -5,10 +5,10 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/node/split"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // splitAutomatically lets whichever node is the controller start the splits that its policy calls for.
@@ -28,7 +28,7 @@ func (s *script) splitAutomatically(auto *control.AutoSplitRecord) {
 		sizes := map[uint32]split.Size{}
 		for _, id := range s.shardIDs() {
 			if leader := s.leader(id); leader != nil {
-				sizes[id] = split.Size{Jobs: split.PendingJobs(fsm.ReadMeta(leader.rows(id)))}
+				sizes[id] = split.Size{Jobs: split.PendingJobs(rows.ReadMeta(leader.rows(id)))}
 			}
 		}
 		state, ok := s.plane.readSplit(n)

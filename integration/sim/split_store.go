@@ -3,11 +3,10 @@ package sim
 import (
 	"context"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/split"
 	"github.com/carillon-scheduler/carillon/node/replica"
-
+	"github.com/carillon-scheduler/carillon/node/split"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // splitStore is a node's side of splits: it paces and verifies the local copy, reports on it, and removes retired parents. Every start

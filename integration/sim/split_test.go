@@ -6,11 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // playSplits plays a script on a cluster whose only shard has a backlog, and then runs all final checks.
@@ -177,7 +176,7 @@ func TestAReplicaThatMissedASplitCanRestoreTheQuorum(t *testing.T) {
 }
 
 func TestASecondWriterOfASlotIsNoticed(t *testing.T) {
-	halves := shard.Split{Parent: 1, Heir: 2, Other: 3, Pivot: fsm.Slots / 2, Version: 2}
+	halves := shard.Split{Parent: 1, Heir: 2, Other: 3, Pivot: keys.Slots / 2, Version: 2}
 	for id := uint32(1); id <= 3; id++ {
 		c := newCluster(Config{Seed: 1, Splits: true})
 		c.layout, _ = c.layout.Apply(halves)

@@ -5,8 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -46,21 +45,21 @@ func TestWhatIsLeasedWhilePausedIsNoticed(t *testing.T) {
 	}{
 		"nothing is paused": {fixed{}, []*storagev1.Command{claim}, false},
 		"another queue": {
-			fixed{string(fsm.QueueKey("q1")): encode(&storagev1.QueueSettings{Name: "q1", Paused: true})}, []*storagev1.Command{claim}, false,
+			fixed{string(keys.Queue("q1")): encode(&storagev1.QueueSettings{Name: "q1", Paused: true})}, []*storagev1.Command{claim}, false,
 		},
 		"its queue": {
-			fixed{string(fsm.QueueKey("q0")): encode(&storagev1.QueueSettings{Name: "q0", Paused: true})}, []*storagev1.Command{claim}, true,
+			fixed{string(keys.Queue("q0")): encode(&storagev1.QueueSettings{Name: "q0", Paused: true})}, []*storagev1.Command{claim}, true,
 		},
 		"its queue's pause is over": {
-			fixed{string(fsm.QueueKey("q0")): encode(&storagev1.QueueSettings{Name: "q0", Paused: true, Pause: &storagev1.Pause{Over: true}})},
+			fixed{string(keys.Queue("q0")): encode(&storagev1.QueueSettings{Name: "q0", Paused: true, Pause: &storagev1.Pause{Over: true}})},
 			[]*storagev1.Command{claim}, false,
 		},
 		"its tenant": {
-			fixed{string(fsm.TenantKey("t")): encode(&storagev1.TenantSettings{Name: "t", Paused: true})},
+			fixed{string(keys.Tenant("t")): encode(&storagev1.TenantSettings{Name: "t", Paused: true})},
 			[]*storagev1.Command{claim}, true,
 		},
-		"its job":              {fixed{string(fsm.JobKey("t", "job")): job}, []*storagev1.Command{claim}, true},
-		"its job, by an entry": {fixed{string(fsm.JobKey("t", "job")): job}, []*storagev1.Command{claim, resume}, false},
+		"its job":              {fixed{string(keys.Job("t", "job")): job}, []*storagev1.Command{claim}, true},
+		"its job, by an entry": {fixed{string(keys.Job("t", "job")): job}, []*storagev1.Command{claim, resume}, false},
 	} {
 		c := newCluster(Config{Seed: 1})
 		in := entry{c: c, shard: 1}

@@ -3,8 +3,7 @@ package sim
 import (
 	"cmp"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -34,7 +33,7 @@ func (in *entry) attemptDeadline(e *storagev1.Execution) (want int64) {
 		want = in.stampMS + timeout
 	}
 	if e.AttemptDeadlineMs != want {
-		in.c.fail("T1: shard %d: the attempt of %s times out at %d, want %d", in.shard, fsm.ExecutionID(e), e.AttemptDeadlineMs, want)
+		in.c.fail("T1: shard %d: the attempt of %s times out at %d, want %d", in.shard, keys.ExecutionID(e), e.AttemptDeadlineMs, want)
 	}
 	return want
 }
@@ -49,7 +48,7 @@ func (in *entry) extendedWithinTimeout(l *lease, toMS int64) {
 
 // timedOut checks T1: an attempt does not time out before its deadline. If a leadership has begun since, by the timestamps of
 // the log, its worker has one lease duration to report, unless it has already had a grace period.
-func (in *entry) timedOut(id fsm.Identity, x *execution) {
+func (in *entry) timedOut(id keys.Identity, x *execution) {
 	l := in.s.leases[x.token]
 	if l == nil || l.timeoutAt == 0 {
 		in.c.fail("T1: shard %d: %s timed out without a lease that has a timeout", in.shard, id)

@@ -3,7 +3,7 @@ package sim
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/undelete"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -12,7 +12,7 @@ func TestAnUndeletedJobRunsOnceWhileLeadersCrash(t *testing.T) {
 		j := s.create("j", &storagev1.Schedule{DelayMs: int64(s.cfg.Seed%2) * 20_000}, longLease)
 		s.pass(second)
 		c := &storagev1.UndeleteJobs{}
-		err := fsm.SaveJobs(s.crew.leader(j.shard).rows(j.shard), &storagev1.Selection{Tenant: j.tenant}, func(part *storagev1.SavedJob, _ []string) (bool, error) {
+		err := undelete.Save(s.crew.leader(j.shard).rows(j.shard), &storagev1.Selection{Tenant: j.tenant}, func(part *storagev1.SavedJob, _ []string) (bool, error) {
 			c.Items = append(c.Items, part.CloneVT())
 			return true, nil
 		})

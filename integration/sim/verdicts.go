@@ -5,9 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/schedule"
-
+	"github.com/carillon-scheduler/carillon/cron/schedule"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -29,7 +31,7 @@ type series struct {
 	// occurrence that is known to be queued, or 0. It is not after afterMS, and must get its verdict before the run ends.
 	mayQueue bool
 	queuedMS int64
-	job      fsm.JobRef
+	job      keys.JobRef
 }
 
 // queueNext takes the next occurrence to be queued, if that is possible by nowMS.
@@ -40,11 +42,11 @@ func (s *series) queueNext(c *cluster, nowMS int64) {
 }
 
 // readQueued is queueNext where the events cannot show whether an occurrence is queued: before a new schedule, and in a backup.
-func (s *series) readQueued(c *cluster, rows fsm.Reader) {
+func (s *series) readQueued(c *cluster, r rows.Reader) {
 	if !s.mayQueue {
 		return
 	}
-	if at, _ := s.next(c); slices.Contains(fsm.ReadJob(rows, s.job.Tenant, s.job.JobID).GetQueuedMs(), at) {
+	if at, _ := s.next(c); slices.Contains(rows.ReadJob(r, s.job.Tenant, s.job.JobID).GetQueuedMs(), at) {
 		s.queueNext(c, at)
 	}
 }
@@ -83,7 +85,7 @@ type jobVersion struct {
 }
 
 // schedules records the schedules that a command assigned to jobs, keyed by the resulting job version.
-func (in *entry) schedules(cmd *storagev1.Command, stampMS int64, r fsm.Result) {
+func (in *entry) schedules(cmd *storagev1.Command, stampMS int64, r result.Result) {
 	for k, item := range cmd.GetCreateJobs().GetItems() {
 		if got := r.Items[k]; got.Refusal == nil && !got.Duplicate {
 			s := item.Schedule.CloneVT()
@@ -105,8 +107,8 @@ func (in *entry) schedules(cmd *storagev1.Command, stampMS int64, r fsm.Result) 
 func (in *entry) changed(ev *storagev1.Event) {
 	s, given := in.s.series[ev.JobId], in.given[jobVersion{ev.JobId, ev.Incarnation, ev.JobVersion}]
 	isExtraRun := ev.Type == storagev1.EventType_EVENT_TYPE_REQUEUED || ev.Kind == storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL
-	if s != nil && isExtraRun && in.level >= fsm.SafeDefaultsLevel {
-		s.mayQueue, s.job = true, fsm.JobRef{Tenant: ev.Tenant, JobID: ev.JobId}
+	if s != nil && isExtraRun && in.level >= bound.SafeDefaultsLevel {
+		s.mayQueue, s.job = true, keys.JobRef{Tenant: ev.Tenant, JobID: ev.JobId}
 	}
 	if s != nil && given != nil {
 		s.readQueued(in.c, in.rows)
@@ -197,7 +199,7 @@ func sameSchedule(a, b *storagev1.Schedule) bool {
 }
 
 // accepted records the verdict for an occurrence that became an execution.
-func (in *entry) accepted(id fsm.Identity) {
+func (in *entry) accepted(id keys.Identity) {
 	if s := in.s.series[id.JobID]; s != nil && s.incarnation == id.Incarnation && id.Kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
 		in.verdict(s, id.JobID, id.NominalMS, id.NominalMS, 1)
 		s.runs++

@@ -3,18 +3,18 @@ package sim
 import (
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/slowness"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/node/peer"
 )
 
 // stallTimeout is how long a peer's sync may be pending before the peer is suspected, as in package peer.
 const stallTimeout = 1500 * time.Millisecond
 
-// watchdog does for the real slowness.Monitor what package node does in production: it probes the node, exchanges reports with its
+// watchdog does for the real peer.SlownessMonitor what package node does in production: it probes the node, exchanges reports with its
 // peers, and has the replicas yield. Every start of the node makes a new one.
 type watchdog struct {
 	n       *node
-	monitor slowness.Monitor
+	monitor peer.SlownessMonitor
 	// due is when the next probe is due, and cpu the processor time used since the last one.
 	due, cpu int64
 	// syncBegan is when the wait for the oldest pending sync began, and longestSync the longest such wait since the last probe.
@@ -29,7 +29,7 @@ type watchdog struct {
 type health struct {
 	at      int64
 	syncAge time.Duration
-	slowness.Report
+	peer.SlownessReport
 }
 
 func newWatchdog(n *node) *watchdog {
@@ -48,10 +48,10 @@ func (w *watchdog) tick() {
 		syncAge = duration(c.now - w.syncBegan)
 	}
 	if c.now >= w.due {
-		w.probe(slowness.Probe{Wait: duration(c.now - w.due), CPU: duration(w.cpu), Sync: max(syncAge, duration(w.longestSync))})
-		w.due, w.cpu, w.longestSync = c.now+slowness.ProbeInterval.Microseconds(), 0, 0
+		w.probe(peer.SlownessProbe{Wait: duration(c.now - w.due), CPU: duration(w.cpu), Sync: max(syncAge, duration(w.longestSync))})
+		w.due, w.cpu, w.longestSync = c.now+peer.SlownessProbeInterval.Microseconds(), 0, 0
 	}
-	w.sent = health{at: c.now, syncAge: syncAge, Report: w.monitor.Report(time.UnixMicro(c.now), syncAge)}
+	w.sent = health{at: c.now, syncAge: syncAge, SlownessReport: w.monitor.Report(time.UnixMicro(c.now), syncAge)}
 }
 
 // synced notes that the oldest pending sync has ended.
@@ -60,13 +60,13 @@ func (w *watchdog) synced() {
 	w.syncBegan = w.n.c.now
 }
 
-func (w *watchdog) probe(p slowness.Probe) {
+func (w *watchdog) probe(p peer.SlownessProbe) {
 	n := w.n
-	var peers []slowness.Peer
+	var peers []peer.SlownessPeer
 	for _, other := range n.c.peers {
 		if other != n && other.region == n.region && !w.suspects(other.store) {
-			report := w.received[other.store].Report
-			peers = append(peers, slowness.Peer{Store: other.store, Report: report, RoundTrip: duration(2 * distance(n, other))})
+			report := w.received[other.store].SlownessReport
+			peers = append(peers, peer.SlownessPeer{Store: other.store, SlownessReport: report, RoundTrip: duration(2 * distance(n, other))})
 		}
 	}
 	verdict := w.monitor.Observe(time.UnixMicro(n.c.now), p, len(n.leaderships) > 0, peers)
@@ -83,17 +83,17 @@ func (w *watchdog) probe(p slowness.Probe) {
 // suspects reports whether a store has been unreachable for a second, or its disk is stalled while this node's is not.
 func (w *watchdog) suspects(store string) bool {
 	syncAge := w.received[store].syncAge
-	return w.n.c.now-w.n.heard[store] > second || syncAge > stallTimeout && slowness.MuchSlower(syncAge, w.sent.Delay)
+	return w.n.c.now-w.n.heard[store] > second || syncAge > stallTimeout && peer.MuchSlower(syncAge, w.sent.Delay)
 }
 
 // markUnfit marks the stores in the controller's view that are too slow to receive leaderships.
 func (w *watchdog) markUnfit(view control.View) {
-	reports := make([]slowness.Report, len(view.Stores))
+	reports := make([]peer.SlownessReport, len(view.Stores))
 	for i, s := range view.Stores {
 		if s.UUID == w.n.store {
-			reports[i] = w.sent.Report
+			reports[i] = w.sent.SlownessReport
 		} else if !w.suspects(s.UUID) {
-			reports[i] = w.received[s.UUID].Report
+			reports[i] = w.received[s.UUID].SlownessReport
 		}
 	}
 	for i := range view.Stores {

@@ -7,10 +7,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // claimTimeout is how long a worker waits for a response beyond the wait that it asked for.
@@ -62,7 +65,7 @@ func (w *crew) completeAndClaim(j job, done *storagev1.Completion) {
 	w.waiting++
 	n, polled := w.c.anyNode(), make(chan struct{})
 	ctx := backend.WithConcurrentPoll(context.Background(), polled)
-	w.tryAt(ctx, n, request{j.shard, w.completion(j, done), func() uint32 { return w.c.home(j) }, func(fsm.Result) {}})
+	w.tryAt(ctx, n, request{j.shard, w.completion(j, done), func() uint32 { return w.c.home(j) }, func(result.Result) {}})
 	w.claimAt(claimAttempt{n, 0, polled}, w.newClaim(done.Worker), true, w.workAll)
 }
 
@@ -145,7 +148,7 @@ func (w *crew) work(shard uint32, e *storagev1.Execution) {
 		return // the worker dies
 	}
 	done := &storagev1.Completion{
-		ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Worker: e.Worker, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
+		ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Worker: e.Worker, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
 		Logs: logLines(e.Fencing, 3),
 	}
 	switch n := c.rng.IntN(20); {
@@ -163,7 +166,7 @@ func (w *crew) work(shard uint32, e *storagev1.Execution) {
 		done.Outcome, done.Error, done.WaitForUpgradeMs = storagev1.Outcome_OUTCOME_FAILED, "unknown handler", 1500
 	}
 	mayBeUnstarted := done.Outcome == storagev1.Outcome_OUTCOME_RELEASED || done.WaitForUpgradeMs > 0
-	done.Unstarted = mayBeUnstarted && fsm.StartsOnce(e) && e.Fencing%2 == 0
+	done.Unstarted = mayBeUnstarted && spec.StartsOnce(e) && e.Fencing%2 == 0
 	if !done.Unstarted {
 		w.checkOnlyStart(e)
 	}
@@ -197,7 +200,7 @@ func (w *crew) work(shard uint32, e *storagev1.Execution) {
 			w.completeAndClaim(j, done)
 			return
 		}
-		w.askAbout(j, w.completion(j, done), func(fsm.Result) {})
+		w.askAbout(j, w.completion(j, done), func(result.Result) {})
 	}
 	c.after(takes, end)
 }
@@ -207,7 +210,7 @@ func (w *crew) completion(j job, done *storagev1.Completion) func(*node) *storag
 	return func(n *node) *storagev1.Command {
 		item, shard := done.CloneVT(), w.c.home(j)
 		isFound := n.addHint(shard, item)
-		if !isFound && n.leads(shard) && fsm.ReadMeta(n.rows(shard)).GetFencing() >= done.Fencing {
+		if !isFound && n.leads(shard) && rows.ReadMeta(n.rows(shard)).GetFencing() >= done.Fencing {
 			return nil // The execution has been purged, or its history has expired.
 		}
 		return &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{item}}}
@@ -217,7 +220,7 @@ func (w *crew) completion(j job, done *storagev1.Completion) func(*node) *storag
 // addHint looks up a completion's execution as the API does, and reports whether it exists. If its lease has ended, the hint lets a
 // retry get the original result.
 func (n *node) addHint(shard uint32, done *storagev1.Completion) bool {
-	e, key, ok := fsm.Find(n.rows(shard), done.ExecutionId)
+	e, key, ok := query.Find(n.rows(shard), done.ExecutionId)
 	if ok && e.Fencing != done.Fencing {
 		done.Hint = key
 	}
@@ -232,9 +235,9 @@ func (w *crew) beat(shard uint32, e *storagev1.Execution, running *bool) {
 		}
 		w.ask(shard, func(*node) *storagev1.Command {
 			return &storagev1.Command{Heartbeats: &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{
-				ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Logs: logLines(e.Fencing, 2), WorkerEnforcesTimeout: enforcesTimeout(e),
+				ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Logs: logLines(e.Fencing, 2), WorkerEnforcesTimeout: enforcesTimeout(e),
 			}}}}
-		}, func(r fsm.Result) {
+		}, func(r result.Result) {
 			if r.Items[0].Refusal == nil {
 				w.beat(shard, e, running)
 			}

@@ -4,8 +4,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -23,7 +24,7 @@ type workflowRun struct {
 type stepItem struct {
 	state progress
 	// id is that of its execution, once it has one.
-	id fsm.Identity
+	id keys.Identity
 }
 
 // progress is the state of a step or an item.
@@ -38,20 +39,20 @@ const (
 )
 
 // runKey returns the part of their identities that the steps of a run share. ev is an event of the run or of a step.
-func runKey(ev *storagev1.Event) fsm.Identity {
+func runKey(ev *storagev1.Event) keys.Identity {
 	id := identityOf(ev)
 	if !isStep(ev.Kind) {
-		run := fsm.RunView{Execution: &storagev1.Execution{
+		run := query.RunView{Execution: &storagev1.Execution{
 			Tenant: id.Tenant, JobId: id.JobID, Incarnation: id.Incarnation, Kind: id.Kind, NominalMs: id.NominalMS, Discriminator: id.Discriminator,
 		}}
-		id, _ = fsm.ParseExecutionID(run.ItemID(&storagev1.StepProgress{Name: "any"}, 0)) // it has just been formatted
+		id, _ = keys.ParseExecutionID(run.ItemID(&storagev1.StepProgress{Name: "any"}, 0)) // it has just been formatted
 	}
 	id.Discriminator, _, _ = strings.Cut(id.Discriminator, ".")
 	return id
 }
 
-func isCleanup(id fsm.Identity) bool {
-	return strings.HasSuffix(id.JobID, timedSuffix) && isStep(id.Kind) && fsm.ParseStep(id.Discriminator).Name == "unlock"
+func isCleanup(id keys.Identity) bool {
+	return strings.HasSuffix(id.JobID, timedSuffix) && isStep(id.Kind) && keys.ParseStep(id.Discriminator).Name == "unlock"
 }
 
 func stepNamed(name string) *storagev1.Step {
@@ -128,7 +129,7 @@ func (in *entry) runEvent(r *workflowRun, ev *storagev1.Event) {
 		r.running = false
 	case storagev1.EventType_EVENT_TYPE_REQUEUED:
 		isDecided := slices.Contains(ev.Changed, "repeat_steps") || slices.Contains(ev.Changed, "keep_steps")
-		if r.count("alert", stepSucceeded) > 0 && !isDecided && in.s.level >= fsm.SafeDefaultsLevel {
+		if r.count("alert", stepSucceeded) > 0 && !isDecided && in.s.level >= bound.SafeDefaultsLevel {
 			in.c.fail("F4: shard %d: %s was requeued after its compensation, without a decision about its steps", in.shard, identityOf(ev))
 		}
 		in.runRequeued(r)
@@ -205,9 +206,9 @@ func (in *entry) stepEvent(r *workflowRun, ev *storagev1.Event) {
 	if ev.Type == storagev1.EventType_EVENT_TYPE_LATE_ATTEMPT {
 		return
 	}
-	id, ref := identityOf(ev), fsm.ParseStep(ev.Discriminator)
+	id, ref := identityOf(ev), keys.ParseStep(ev.Discriminator)
 	item := &r.items[ref.Name][ref.Item]
-	if item.state > stepActive || item.id != id && item.id != (fsm.Identity{}) {
+	if item.state > stepActive || item.id != id && item.id != (keys.Identity{}) {
 		in.c.fail("F3: shard %d: %s of %s, but that item has already run as %s", in.shard, ev.Type, id, item.id)
 	}
 	if item.state == stepPending || ev.Type == storagev1.EventType_EVENT_TYPE_LEASED {
@@ -229,7 +230,7 @@ func (in *entry) stepEvent(r *workflowRun, ev *storagev1.Event) {
 
 // itemStarted checks an item that is created, retried or leased. F1: its run is running, its ancestors have finished and its
 // condition is met. F2: its step stays within its parallelism.
-func (in *entry) itemStarted(r *workflowRun, s *storagev1.Step, id fsm.Identity) {
+func (in *entry) itemStarted(r *workflowRun, s *storagev1.Step, id keys.Identity) {
 	switch active := uint32(r.count(s.Name, stepActive)); {
 	case !r.running && !isCleanup(id):
 		in.c.fail("F1: shard %d: %s has started, but its run is stopped", in.shard, id)

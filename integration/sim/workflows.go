@@ -6,8 +6,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -62,7 +63,7 @@ const repeatedStep = "rates"
 
 // resume requeues a dead letter. For some runs it also moves the job's steps to other queues, adopts that definition and repeats a step.
 // Most requeues of runs name the steps that they keep, and the others are sent again if a compensation has run.
-func (w *crew) resume(id fsm.Identity) {
+func (w *crew) resume(id keys.Identity) {
 	c := w.c
 	key, hash := w.key()
 	shard, requeue := c.shardOf(id.Tenant, id.JobID), &storagev1.RequeueDead{ExecutionIds: []string{id.String()}, RequestId: key}
@@ -75,14 +76,14 @@ func (w *crew) resume(id fsm.Identity) {
 		}}, ignore)
 		requeue.Order = &storagev1.DeadLetterOrder{UseCurrentDefinition: true, RepeatSteps: oneOf(c, nil, []string{repeatedStep})}
 	}
-	if run != nil && c.atLevel(fsm.SafeDefaultsLevel) && c.rng.IntN(4) > 0 {
+	if run != nil && c.atLevel(bound.SafeDefaultsLevel) && c.rng.IntN(4) > 0 {
 		requeue.Order = cmp.Or(requeue.Order, &storagev1.DeadLetterOrder{})
 		requeue.Order.KeepSteps, requeue.Order.RepeatSteps = []string{"charge", "list"}, []string{repeatedStep}
 		if c.rng.IntN(3) > 0 {
 			requeue.Order.KeepSteps, requeue.Order.RepeatSteps = []string{"charge", "list", repeatedStep}, nil
 		}
 	}
-	w.send(shard, &storagev1.Command{RequeueDead: requeue}, func(r fsm.Result) {
+	w.send(shard, &storagev1.Command{RequeueDead: requeue}, func(r result.Result) {
 		if len(r.Items) == 0 || r.Items[0].Refusal == nil {
 			return
 		}
@@ -158,7 +159,7 @@ func (w *crew) steps() (steps []*storagev1.Step) {
 // createAll creates jobs of one slot in one command.
 func (w *crew) createAll(items ...*storagev1.CreateJob) {
 	shard := w.c.shardOf(items[0].Tenant, items[0].JobId)
-	w.send(shard, &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: items}}, func(r fsm.Result) {
+	w.send(shard, &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: items}}, func(r result.Result) {
 		for i, item := range items {
 			if refusal := r.Items[i].Refusal; refusal != nil {
 				w.c.fail("create of %s refused: %+v", item.JobId, refusal)

@@ -13,8 +13,6 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
-
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
 )
 
 // AnyPort is the listen address that picks a free loopback port.
@@ -44,7 +42,7 @@ func NewCluster(binary, dir string, n int, args ...string) (*Cluster, error) {
 	}
 	var peers []string
 	for i := range n {
-		addr, err := freeport.Addr()
+		addr, err := FreeAddr()
 		if err != nil {
 			return nil, err
 		}

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 func TestHeldFindsLeasesAndTakesNone(t *testing.T) {
@@ -29,7 +29,7 @@ func TestHeldFindsLeasesAndTakesNone(t *testing.T) {
 		// The retry has them now: the first call cannot give them back.
 		w.d.Release(got)
 		time.Sleep(time.Second)
-		if n := w.rowsOf(fsm.KindLeased); n != 4 {
+		if n := w.rowsOf(keys.KindLeased); n != 4 {
 			t.Errorf("%d leased after the first call gave back what its retry has", n)
 		}
 	})

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -56,7 +56,7 @@ func (d *Dispatcher) demandOf(queue string, now time.Time) timers.Demand {
 }
 
 // advanceDone handles the result of an advance. Its effects have already reported the timers that fired.
-func (d *Dispatcher) advanceDone(r *round, result fsm.Result, err error) {
+func (d *Dispatcher) advanceDone(r *round, result result.Result, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.refused(r, &result, err)

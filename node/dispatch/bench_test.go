@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // BenchmarkLeases takes executions through real state machines over rows in memory, without a sync, from 64 shards to

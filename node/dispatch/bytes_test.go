@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 const largePayload = 250 << 10
@@ -54,8 +56,8 @@ func TestPollsKeepWithinTheirByteLimit(t *testing.T) {
 					if again := w.pollFor(req); !slices.Equal(idsOf(again), idsOf(leases)) {
 						t.Errorf("the repeated claim got %v, the first %v", idsOf(again), idsOf(leases))
 					}
-					if delivered += len(leases); w.rowsOf(fsm.KindLeased) != delivered {
-						t.Fatalf("%d leased, %d delivered", w.rowsOf(fsm.KindLeased), delivered)
+					if delivered += len(leases); w.rowsOf(keys.KindLeased) != delivered {
+						t.Fatalf("%d leased, %d delivered", w.rowsOf(keys.KindLeased), delivered)
 					}
 				}
 				if n := w.d.Stats().LeasesReleased; n != 0 {
@@ -85,7 +87,7 @@ func TestOnlyTheFirstLeaseOfAClaimMayExceedItsByteLimit(t *testing.T) {
 		}
 		continued := limitedPoll("continued", largePayload)
 		continued.Continued = true
-		if leases := w.pollFor(continued); len(leases) != 0 || w.rowsOf(fsm.KindLeased) != 2 {
+		if leases := w.pollFor(continued); len(leases) != 0 || w.rowsOf(keys.KindLeased) != 2 {
 			t.Errorf("a continued claim got %v", idsOf(leases))
 		}
 	})
@@ -105,7 +107,7 @@ func TestLeasesBeyondTheByteLimitAreReleased(t *testing.T) {
 		for _, j := range jobs {
 			w.Propose(0, &storagev1.Command{UpdateJob: &storagev1.UpdateJob{
 				Tenant: "default", JobId: j.id, Fields: []string{"payload"}, Template: &storagev1.Template{Payload: make([]byte, largePayload)},
-			}}, func(fsm.Result, error) {})
+			}}, func(result.Result, error) {})
 		}
 		time.Sleep(1100 * time.Millisecond)
 		w.held.Store(false)

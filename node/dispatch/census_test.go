@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 )
 
@@ -28,7 +28,7 @@ func TestANewLeaderDispatchesWhileItCountsItsBacklog(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Second)
-		want := int64(w.rowsOf(fsm.KindReady))
+		want := int64(w.rowsOf(keys.KindReady))
 		_, shards := w.d.Backlogs()
 		if depth := w.d.Stats().Queues["q"].Ready; claims == 0 || depth != want || shards[0] != (dispatch.ShardBacklog{Ready: want, Exact: true}) {
 			t.Errorf("after %d claims during the count, the depth is %d and the backlog %+v; want %d", claims, depth, shards[0], want)

@@ -9,11 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // loaded is a dispatcher that leads n shards of which nothing is to be read. Its proposals get no answer.
@@ -35,7 +36,7 @@ func (d *Dispatcher) arrive(t testing.TB, claimID string, most int, queues ...st
 
 // becomeReady adds a ready execution.
 func (d *Dispatcher) becomeReady(t testing.TB, shard uint32, queue string, nominal int64) {
-	ref, err := fsm.DecodeReady(fsm.ReadyKey(&storagev1.Execution{
+	ref, err := query.DecodeReady(keys.Ready(&storagev1.Execution{
 		Tenant: "t", JobId: fmt.Sprint(nominal), Incarnation: 1, NominalMs: nominal,
 		Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, Template: &storagev1.Template{Queue: queue},
 	}))
@@ -110,7 +111,7 @@ func TestPollsAreServedInTheOrderInWhichTheyCame(t *testing.T) {
 		for _, p := range proposals {
 			claim := p.Command.Claim
 			for _, key := range claim.Picks {
-				ref, err := fsm.DecodeReady(key)
+				ref, err := query.DecodeReady(key)
 				if err != nil {
 					t.Fatal(err)
 				}

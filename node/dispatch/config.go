@@ -6,10 +6,10 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	sharding "github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
+	sharding "github.com/carillon-scheduler/carillon/shard"
 )
 
 // Errors returned by Poll.
@@ -47,7 +47,7 @@ const (
 // Rows reads a shard's committed rows, for use by one goroutine. After an I/O error, reads find nothing and Err returns
 // the error.
 type Rows interface {
-	fsm.Reader
+	rows.Reader
 	// Together runs fn as a batch of reads. They are cheaper, but may miss rows committed after the batch began.
 	Together(fn func())
 	Err() error

@@ -7,11 +7,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // slowTurn is a turn of a node that is busy.
@@ -45,7 +45,7 @@ func TestWhileWorkersWaitForTheNodeWhatIsDueWaitsForThem(t *testing.T) {
 			t.Error("it is not counted")
 		}
 		time.Sleep(700 * time.Millisecond)
-		if n := w.rowsOf(fsm.KindReady) + w.rowsOf(fsm.KindLeased); n != 12_000 {
+		if n := w.rowsOf(keys.KindReady) + w.rowsOf(keys.KindLeased); n != 12_000 {
 			t.Errorf("%d have fired after the worker has gone", n)
 		}
 	})
@@ -58,8 +58,8 @@ func TestDueJobsOfABusyNodeAreAnOverrunAfterASecond(t *testing.T) {
 		w.flood(4000, slowTurn)
 		want := func(when string, overrun, ready bool) {
 			t.Helper()
-			if is, _ := w.d.Overrun(); is != overrun || w.rowsOf(fsm.KindReady) > 0 != ready {
-				t.Errorf("%s: overrun %t, and %d are ready", when, is, w.rowsOf(fsm.KindReady))
+			if is, _ := w.d.Overrun(); is != overrun || w.rowsOf(keys.KindReady) > 0 != ready {
+				t.Errorf("%s: overrun %t, and %d are ready", when, is, w.rowsOf(keys.KindReady))
 			}
 		}
 		w.take(15, 100, 0)
@@ -76,7 +76,7 @@ func TestScarceWorkersAreNoCongestionHoweverMuchTheyTake(t *testing.T) {
 		w.flood(12_000, turnTime)
 		// A claim that arrives during the spill can pause it until the next claim, so allow for several. They take only 8,000 jobs.
 		w.take(8, 1000, slowTurn)
-		if n := w.rowsOf(fsm.KindReady) + w.rowsOf(fsm.KindLeased); n != 12_000 {
+		if n := w.rowsOf(keys.KindReady) + w.rowsOf(keys.KindLeased); n != 12_000 {
 			t.Errorf("%d have fired, and take turns", n)
 		}
 	})

@@ -10,10 +10,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -56,7 +58,7 @@ func newCountingNode(t *testing.T, cfg dispatch.Config) *countingNode {
 	n := &countingNode{t: t, clock: time.Unix(1_700_000_000, 0)}
 	cfg.Clock = func() time.Time { return n.clock }
 	n.host = newWorld(t, 1, cfg, cfg.Clock).host
-	n.shards[0].rows = store.NewShard(n.engine, 0, store.NewCache(8<<20, fsm.KindReady, fsm.KindLeased))
+	n.shards[0].rows = store.NewShard(n.engine, 0, store.NewCache(8<<20, keys.KindReady, keys.KindLeased))
 	var err error
 	if n.d, err = dispatch.New(cfg, n); err != nil {
 		t.Fatal(err)
@@ -87,10 +89,10 @@ func (n *countingNode) step() {
 	})
 	sh, entry := n.shards[0], n.mailbox
 	n.mailbox = nil
-	first, last, timers := string([]byte{fsm.KindTimer + 1}), "", 0
+	first, last, timers := string([]byte{keys.KindTimer + 1}), "", 0
 	for _, p := range entry {
 		for _, key := range append(p.cmd.GetClaim().GetPicks(), p.cmd.GetAdvance().GetTimers()...) {
-			if key[0] == fsm.KindTimer {
+			if key[0] == keys.KindTimer {
 				first, last, timers = min(first, string(key)), max(last, string(key)), timers+1
 			}
 		}
@@ -123,10 +125,10 @@ func (n *countingNode) run(jobs int, queues []string) {
 		done := &storagev1.Completions{}
 		for _, e := range leases {
 			done.Items = append(done.Items, &storagev1.Completion{
-				ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
+				ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
 			})
 		}
-		n.Propose(0, &storagev1.Command{Completions: done}, func(fsm.Result, error) {})
+		n.Propose(0, &storagev1.Command{Completions: done}, func(result.Result, error) {})
 		jobs -= len(leases)
 	}
 	n.step()
@@ -161,8 +163,8 @@ func TestTheCostsOfABacklogWithManyFlows(t *testing.T) {
 					all[i].in += spread
 				}
 			}
-			for items := n.createItems(all)[0]; len(items) > 0; items = items[fsm.MaxBatch:] {
-				n.Propose(0, &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: items[:fsm.MaxBatch]}}, func(fsm.Result, error) {})
+			for items := n.createItems(all)[0]; len(items) > 0; items = items[bound.MaxBatch:] {
+				n.Propose(0, &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: items[:bound.MaxBatch]}}, func(result.Result, error) {})
 				n.step()
 			}
 			n.clock, n.costs = n.clock.Add(time.Hour+late), costs{}

@@ -8,24 +8,24 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // ask gets the shards what they want of limits, as a node does.
 func (w *world) ask() { w.exchangePermits(w.do) }
 
-func (w *world) exchangePermits(do func(uint32, *storagev1.Command) fsm.Result) *dispatch.Asking {
+func (w *world) exchangePermits(do func(uint32, *storagev1.Command) result.Result) *dispatch.Asking {
 	var shards []uint32
 	for _, sh := range w.shards {
 		shards = append(shards, sh.id)
 	}
 	asking := dispatch.NewAsking(w.d.Wants(), shards, w.ShardOf)
 	for words := asking.Next(); len(words) > 0; words = asking.Next() {
-		results := make([]fsm.Result, len(words))
+		results := make([]result.Result, len(words))
 		for i, word := range words {
 			results[i] = do(word.Shard, word.Command)
 		}

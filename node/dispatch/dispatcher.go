@@ -11,12 +11,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/leases"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/tick"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 )
 
@@ -36,7 +35,7 @@ type Dispatcher struct {
 	shards shardSet
 	timers timerIndex
 	ready  *ready.Index
-	leases *leases.Index
+	leases *polls.LeaseIndex
 	polls  *polls.Table
 	loader loader
 
@@ -69,8 +68,8 @@ type shard struct {
 	// Each part has its own state for the shard.
 	timers  *timers.Index
 	index   *ready.Shard
-	permits *permits.Shard
-	leases  *leases.Shard
+	permits *shares.Shard
+	leases  *polls.ShardLeases
 
 	// loadingTimers means that the loader has been asked for more timers.
 	loadingTimers bool
@@ -102,9 +101,9 @@ func New(cfg Config, host Host) (*Dispatcher, error) {
 		MaxReady: cfg.MaxReady, NowMS: host.Now, Clock: cfg.Clock, ClockStands: cfg.ClockStands,
 		WakePlanner: wakePlanner, WakeLoader: func() { signal(d.wakeLoader) }, Logger: cfg.Logger, LosesKeys: cfg.Faults.ReadyKeysLost,
 	})
-	d.leases = leases.New(host.ShardOf, wakePlanner)
+	d.leases = polls.NewLeaseIndex(host.ShardOf, wakePlanner)
 	d.polls = polls.New(d.ready, d.leases, wakePlanner)
-	ticker := tick.Ticker{TickMS: cfg.Tick.Milliseconds(), SlowMS: cfg.SlowTick.Milliseconds()}
+	ticker := timerTicker{TickMS: cfg.Tick.Milliseconds(), SlowMS: cfg.SlowTick.Milliseconds()}
 	d.timers = timerIndex{cfg: &d.cfg, shards: &d.shards, ticker: ticker}
 	d.loader = loader{cfg: &d.cfg, host: host, mu: &d.mu, wakePlanner: d.wakePlanner, ready: d.ready, timers: &d.timers, polls: d.polls}
 	return d, nil
@@ -126,7 +125,7 @@ func (d *Dispatcher) Takeover(id uint32, term uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.drop(id)
-	sh := &shard{id: id, term: term, timers: timers.NewIndex(now, d.cfg.Clock()), permits: permits.NewShard()}
+	sh := &shard{id: id, term: term, timers: timers.NewIndex(now, d.cfg.Clock()), permits: shares.NewShard()}
 	sh.index, sh.leases = d.ready.AddShard(id, sh.timers, sh.permits), d.leases.AddShard(id, term, sh.permits)
 	d.shards.byID[id] = sh
 	at, _ := slices.BinarySearchFunc(d.shards.led, id, compareShard)
@@ -139,7 +138,7 @@ func (d *Dispatcher) Takeover(id uint32, term uint64) {
 // StepDown stops serving a shard and discards its state. Polls keep waiting for the other shards. If the shard
 // has been sealed by a split, they get its children's work once Takeover is called for those.
 func (d *Dispatcher) StepDown(id uint32) {
-	split := fsm.SealOf(d.host.Rows(id)) // after a read error, undelivered leases merely expire
+	split := rows.SealOf(d.host.Rows(id)) // after a read error, undelivered leases merely expire
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if sh := d.shards.byID[id]; sh != nil && split != nil {
@@ -167,7 +166,7 @@ func (d *Dispatcher) drop(id uint32) {
 
 // Applied updates a shard with the effects of a log entry. It is called on the replica loop's goroutine, in log order,
 // after the entry's rows have become visible. The caller must not modify effects afterwards.
-func (d *Dispatcher) Applied(id uint32, effects *fsm.Effects) {
+func (d *Dispatcher) Applied(id uint32, effects *result.Effects) {
 	nowMS := d.host.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()

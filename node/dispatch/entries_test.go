@@ -11,12 +11,16 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/server/tuning"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/node/tuning"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -74,19 +78,19 @@ func onLeader(t *testing.T, syncTime time.Duration, test func(l *leader)) {
 		running.Go(func() { _ = l.host.Run(ctx) })
 		running.Go(func() { _ = l.d.RunLoader(ctx) })
 		l.settle()
-		l.propose(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.MaxLevel}})
+		l.propose(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: bound.MaxLevel}})
 		l.settle()
 		test(l)
 	})
 }
 
-func (l *leader) Rows(shard uint32) dispatch.Rows         { return store.NewReader(l.engine, shard) }
-func (l *leader) ShardOf(_, _ string) uint32              { return 1 }
-func (l *leader) Now() int64                              { return time.Now().UnixMilli() }
-func (l *leader) MayFire() bool                           { return true }
-func (l *leader) OnEstablished(shard uint32, term uint64) { l.d.Takeover(shard, term) }
-func (l *leader) OnApplied(shard uint32, e *fsm.Effects)  { l.d.Applied(shard, e) }
-func (l *leader) OnStepDown(shard uint32)                 { l.d.StepDown(shard) }
+func (l *leader) Rows(shard uint32) dispatch.Rows           { return store.NewReader(l.engine, shard) }
+func (l *leader) ShardOf(_, _ string) uint32                { return 1 }
+func (l *leader) Now() int64                                { return time.Now().UnixMilli() }
+func (l *leader) MayFire() bool                             { return true }
+func (l *leader) OnEstablished(shard uint32, term uint64)   { l.d.Takeover(shard, term) }
+func (l *leader) OnApplied(shard uint32, e *result.Effects) { l.d.Applied(shard, e) }
+func (l *leader) OnStepDown(shard uint32)                   { l.d.StepDown(shard) }
 
 func (l *leader) ProposeAll(all []shard.Command) {
 	var proposals []shard.Command
@@ -96,13 +100,13 @@ func (l *leader) ProposeAll(all []shard.Command) {
 	l.host.ProposeAll(proposals)
 }
 
-func (l *leader) open(shard uint32, rows fsm.Reader) replica.Machine {
+func (l *leader) open(shard uint32, rows rows.Reader) replica.Machine {
 	l.machine = fsm.Open(shard, rows)
 	return l
 }
 
 // Apply records an entry as the names of its commands, each followed by the jobs that it leased.
-func (l *leader) Apply(s fsm.State, index uint64, e *storagev1.Entry) ([]fsm.Result, fsm.Effects) {
+func (l *leader) Apply(s rows.State, index uint64, e *storagev1.Entry) ([]result.Result, result.Effects) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	results, effects := l.machine.Apply(s, index, e)
@@ -136,7 +140,7 @@ func (l *leader) wantEntries(want ...string) {
 
 // propose returns when the command is queued or in flight.
 func (l *leader) propose(cmd *storagev1.Command) {
-	l.host.Propose(1, cmd, func(fsm.Result, error) {})
+	l.host.Propose(1, cmd, func(result.Result, error) {})
 	synctest.Wait()
 }
 
@@ -163,7 +167,7 @@ func (l *leader) poll(claim string, n int, wait time.Duration) <-chan []*storage
 }
 
 func completionOf(e *storagev1.Execution) *storagev1.Command {
-	item := &storagev1.Completion{ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED}
+	item := &storagev1.Completion{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED}
 	return &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{item}}}
 }
 
@@ -197,7 +201,7 @@ func TestAnIdleWorkersCompletionSharesTheEntryOfTheNextCreate(t *testing.T) {
 	onLeader(t, time.Millisecond, func(l *leader) {
 		leases := l.poll("1", 1, time.Minute)
 		l.create(0, "a")
-		l.d.Piggyback([]shard.Command{{Shard: 1, Command: completionOf((<-leases)[0]), Done: func(fsm.Result, error) {}}})
+		l.d.Piggyback([]shard.Command{{Shard: 1, Command: completionOf((<-leases)[0]), Done: func(result.Result, error) {}}})
 		l.poll("2", 1, time.Minute)
 		time.Sleep(tick - time.Millisecond)
 		l.create(0, "b")
@@ -260,7 +264,7 @@ func TestADuplicateCreateCostsNoFurtherEntry(t *testing.T) {
 }
 
 func TestJobsAreLeasedInTheNextEntryIfTheirOwnIsFull(t *testing.T) {
-	for jobs, want := range map[int]int{fsm.MaxBatch / 2: 1, fsm.MaxBatch/2 + 1: 2} {
+	for jobs, want := range map[int]int{bound.MaxBatch / 2: 1, bound.MaxBatch/2 + 1: 2} {
 		onLeader(t, time.Millisecond, func(l *leader) {
 			var ids []string
 			for _, j := range numbered(jobs, job{}) {

@@ -5,6 +5,9 @@ import (
 	"iter"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -31,11 +34,11 @@ func (pl *plan) expect(sh *shard, next []*storagev1.Command) {
 			jobs = append(jobs, job)
 		}
 	}
-	rows := len(jobs)
+	r := len(jobs)
 	for _, cmd := range next {
-		rows += fsm.CommandRows(cmd)
+		r += fsm.CommandRows(cmd)
 	}
-	if len(jobs) == 0 || rows > fsm.MaxBatch {
+	if len(jobs) == 0 || r > bound.MaxBatch {
 		return
 	}
 	// Earlier jobs must not be overtaken while they wait for their tick.
@@ -45,7 +48,7 @@ func (pl *plan) expect(sh *shard, next []*storagev1.Command) {
 	}
 	for _, job := range jobs {
 		atMS := cmp.Or(job.Schedule.GetAtMs(), pl.nowMS)
-		if t, ok := sh.timers.Expect(fsm.JobKey(job.Tenant, job.JobId), atMS, fsm.NewJobWork(job, atMS), pl.Now); ok {
+		if t, ok := sh.timers.Expect(keys.Job(job.Tenant, job.JobId), atMS, rows.NewJobWork(job, atMS), pl.Now); ok {
 			pl.expected = append(pl.expected, expected{sh, t})
 		}
 	}

@@ -4,9 +4,11 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	sharding "github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	sharding "github.com/carillon-scheduler/carillon/shard"
 )
 
 // fixture is a dispatcher that leads shard 0, and its host. Its proposals get no response.
@@ -45,7 +47,7 @@ func (m *fixture) Scan(start, end []byte, fn func(key, value []byte) bool) {
 	}
 }
 
-func (m *fixture) add(ref fsm.ReadyRef) {
+func (m *fixture) add(ref result.ReadyRef) {
 	m.keys = append(m.keys, string(ref.Key))
 	slices.Sort(m.keys)
 	m.sh.index.Add(&ref)
@@ -69,14 +71,14 @@ func (d *Dispatcher) loadAll(t testing.TB) {
 func (sh *shard) takeReleases() []*storagev1.Completion { return sh.leases.BeginRelease(roundLimit) }
 
 // readyRef is an execution of priority 0 that is ready.
-func readyRef(t *testing.T, queue, tenant, key, id string) fsm.ReadyRef {
+func readyRef(t *testing.T, queue, tenant, key, id string) result.ReadyRef {
 	t.Helper()
 	return readyRefAt(t, queue, tenant, key, id, 1)
 }
 
-func readyRefAt(t *testing.T, queue, tenant, key, id string, dueMS int64) fsm.ReadyRef {
+func readyRefAt(t *testing.T, queue, tenant, key, id string, dueMS int64) result.ReadyRef {
 	t.Helper()
-	ref, err := fsm.DecodeReady(fsm.ReadyKey(&storagev1.Execution{
+	ref, err := query.DecodeReady(keys.Ready(&storagev1.Execution{
 		Tenant: tenant, JobId: id, Incarnation: 1, NominalMs: dueMS, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
 		Template: &storagev1.Template{Queue: queue, FairnessKey: key},
 	}))

@@ -7,10 +7,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // TestLeasesThatAnotherCallOfTheClaimHasAreNotGivenBack: a first call that is gone when the leases come leaves them to
@@ -91,7 +92,7 @@ func TestACallCannotGiveBackWhatAnotherHas(t *testing.T) {
 			t.Errorf("%s: %d leases given back, want %d", name, n, c.released)
 		}
 		m.d.mu.Lock()
-		m.sh.leases.End(&fsm.LeaseRef{ClaimID: "c", Fencing: 1})
+		m.sh.leases.End(&result.LeaseRef{ClaimID: "c", Fencing: 1})
 		if m.d.leases.Release(got); len(m.sh.takeReleases()) != 1 {
 			t.Errorf("%s: the claim is remembered beyond its leases", name)
 		}
@@ -135,7 +136,7 @@ func TestATakeoverLeavesAWaitingPollWhatItHas(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			l.rows[string(fsm.LeasedKey(e.Fencing))] = value
+			l.rows[string(keys.Leased(e.Fencing))] = value
 		}
 		d.mu.Lock()
 		p, err := d.enter(&backend.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: c.most, Wait: time.Minute}, 0, true)

@@ -8,10 +8,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // told is what other nodes are told, and when.
@@ -154,8 +154,8 @@ func TestDueTimersMeetThePollThatTheHintBrings(t *testing.T) {
 		w.create(job{id: "a", in: 5 * time.Second})
 		before := w.entries.Load()
 		time.Sleep(6 * time.Second)
-		if n := w.entries.Load() - before; n != 1 || w.readyRows.Load() != 0 || w.rowsOf(fsm.KindLeased) != 1 {
-			t.Errorf("%d entries, %d ready rows, %d leased; must be 1, 0, 1", n, w.readyRows.Load(), w.rowsOf(fsm.KindLeased))
+		if n := w.entries.Load() - before; n != 1 || w.readyRows.Load() != 0 || w.rowsOf(keys.KindLeased) != 1 {
+			t.Errorf("%d entries, %d ready rows, %d leased; must be 1, 0, 1", n, w.readyRows.Load(), w.rowsOf(keys.KindLeased))
 		}
 		if hints := o.take(); len(hints) != 1 {
 			t.Errorf("%d hints, must be 1: %v", len(hints), hints)
@@ -169,11 +169,11 @@ func TestWhatNobodyFetchesBecomesReadyAfterTheGrace(t *testing.T) {
 		w.d.SetInterest("n2", []string{"q"})
 		w.create(job{id: "a", in: time.Second})
 		time.Sleep(time.Second + 90*time.Millisecond)
-		if n := w.rowsOf(fsm.KindReady); n != 0 {
+		if n := w.rowsOf(keys.KindReady); n != 0 {
 			t.Errorf("fired 90 ms after it was due, with a poll near")
 		}
 		time.Sleep(20 * time.Millisecond)
-		if n := w.rowsOf(fsm.KindReady); n != 1 {
+		if n := w.rowsOf(keys.KindReady); n != 1 {
 			t.Errorf("not fired after the grace")
 		}
 		if got := w.poll("c", 1, 0); len(got) != 1 {
@@ -261,7 +261,7 @@ func TestHintForReleasedLeases(t *testing.T) {
 		time.Sleep(time.Second)
 		mustBe(t, o.take())
 		w.do(0, &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{{
-			ExecutionId: fsm.ExecutionID(got[0]), Fencing: got[0].Fencing, Outcome: storagev1.Outcome_OUTCOME_RELEASED,
+			ExecutionId: keys.ExecutionID(got[0]), Fencing: got[0].Fencing, Outcome: storagev1.Outcome_OUTCOME_RELEASED,
 		}}}})
 		time.Sleep(2 * time.Millisecond)
 		mustBe(t, o.take(), "n2 q")

@@ -16,10 +16,13 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -36,7 +39,7 @@ type host struct {
 	engine *store.Memory
 	shards []*hostShard
 	now    func() int64
-	// level is the one to which a new leader raises its shard. The default is fsm.MaxLevel.
+	// level is the one to which a new leader raises its shard. The default is bound.MaxLevel.
 	level uint32
 	// early: the next entry is stamped a millisecond before now.
 	early   atomic.Bool
@@ -69,10 +72,10 @@ type hostShard struct {
 type proposed struct {
 	shard uint32
 	cmd   *storagev1.Command
-	done  func(fsm.Result, error)
+	done  func(result.Result, error)
 }
 
-func (h *host) Propose(shard uint32, cmd *storagev1.Command, done func(fsm.Result, error)) {
+func (h *host) Propose(shard uint32, cmd *storagev1.Command, done func(result.Result, error)) {
 	h.mu.Lock()
 	h.mailbox = append(h.mailbox, proposed{shard, cmd, done})
 	h.mu.Unlock()
@@ -120,7 +123,7 @@ func (r slowRows) Scan(start, end []byte, fn func(key, value []byte) bool) {
 }
 
 func (h *host) ShardOf(tenant, jobID string) uint32 {
-	return uint32(fsm.Slot(tenant, jobID)) % uint32(len(h.shards))
+	return uint32(keys.Slot(tenant, jobID)) % uint32(len(h.shards))
 }
 
 func (h *host) Now() int64    { return h.now() }
@@ -143,7 +146,7 @@ func (h *host) run(ctx context.Context) {
 		h.mu.Unlock()
 		if h.refuse.Load() {
 			for _, p := range batch {
-				p.done(fsm.Result{}, errLost)
+				p.done(result.Result{}, errLost)
 			}
 			continue
 		}
@@ -203,7 +206,7 @@ func (h *host) apply(sh *hostShard, list []proposed) func() {
 	return func() {
 		if term != sh.term {
 			for _, p := range list {
-				p.done(fsm.Result{}, errLost)
+				p.done(result.Result{}, errLost)
 			}
 			return
 		}
@@ -221,8 +224,8 @@ func (h *host) lead(sh *hostShard) {
 	sh.term++
 	sh.index++
 	start := &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: sh.term, Store: "s1"}}
-	raise := &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: cmp.Or(h.level, fsm.MaxLevel)}}
-	ignore := func(fsm.Result, error) {}
+	raise := &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: cmp.Or(h.level, bound.MaxLevel)}}
+	ignore := func(result.Result, error) {}
 	h.d.Takeover(sh.id, sh.term)
 	h.apply(sh, []proposed{{sh.id, start, ignore}, {sh.id, raise, ignore}})()
 }
@@ -245,7 +248,7 @@ func (h *host) depose(sh *hostShard) {
 	h.mailbox = kept
 	h.mu.Unlock()
 	for _, p := range lost {
-		p.done(fsm.Result{}, errLost)
+		p.done(result.Result{}, errLost)
 	}
 }
 
@@ -312,13 +315,13 @@ func newWorld(t testing.TB, shards int, cfg dispatch.Config, now func() time.Tim
 }
 
 // do puts a command through the log and returns its result.
-func (h *host) do(shard uint32, cmd *storagev1.Command) fsm.Result {
+func (h *host) do(shard uint32, cmd *storagev1.Command) result.Result {
 	type outcome struct {
-		result fsm.Result
+		result result.Result
 		err    error
 	}
 	ch := make(chan outcome, 1)
-	h.Propose(shard, cmd, func(r fsm.Result, err error) { ch <- outcome{r, err} })
+	h.Propose(shard, cmd, func(r result.Result, err error) { ch <- outcome{r, err} })
 	o := <-ch
 	if o.err != nil {
 		panic(o.err)
@@ -432,7 +435,7 @@ func (h *host) complete(leases ...*storagev1.Execution) {
 	for _, e := range leases {
 		shard := h.ShardOf(e.Tenant, e.JobId)
 		byShard[shard] = append(byShard[shard], &storagev1.Completion{
-			ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
+			ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
 		})
 	}
 	var shards sync.WaitGroup

@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // A poll without a wait costs no plan and no time when nothing of its queues is there, whatever else falls due.
@@ -31,7 +31,7 @@ func TestAskingForNothingIsCheap(t *testing.T) {
 		if n := w.d.Stats().Plans - before; n > 40 {
 			t.Errorf("%d plans", n)
 		}
-		if n := w.rowsOf(fsm.KindReady); n != 200 {
+		if n := w.rowsOf(keys.KindReady); n != 200 {
 			t.Errorf("%d of 200 were fired", n)
 		}
 	})

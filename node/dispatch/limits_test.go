@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -297,7 +297,7 @@ func pickWhatIsGone(t *testing.T, settings *storagev1.Command) {
 			{DeleteJob: &storagev1.DeleteJob{Tenant: "default", JobId: "gone", Hash: hash}},
 			{TriggerJob: &storagev1.TriggerJob{Tenant: "default", JobId: "next", Discriminator: "now", Hash: hash}},
 		} {
-			w.Propose(0, cmd, func(fsm.Result, error) {})
+			w.Propose(0, cmd, func(result.Result, error) {})
 		}
 		time.AfterFunc(100*time.Millisecond, func() {
 			w.held.Store(false)

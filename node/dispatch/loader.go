@@ -8,11 +8,10 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/leases"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/scan"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -180,7 +179,7 @@ func (ld *loader) loadTimers(sh *shard) error {
 }
 
 // lowWater returns a lower bound on the times of the shard's timers.
-func lowWater(rows fsm.Reader) int64 {
+func lowWater(rows rows.Reader) int64 {
 	if meta := storedMeta(rows); meta != nil {
 		return meta.LowWaterMs
 	}
@@ -188,9 +187,9 @@ func lowWater(rows fsm.Reader) int64 {
 }
 
 // storedMeta returns the shard's meta row, or nil if it is missing or corrupt.
-func storedMeta(rows fsm.Reader) *storagev1.Meta {
+func storedMeta(rows rows.Reader) *storagev1.Meta {
 	meta := &storagev1.Meta{}
-	if value, ok := rows.Get(fsm.MetaKey()); !ok || meta.UnmarshalVT(value) != nil {
+	if value, ok := rows.Get(keys.Meta()); !ok || meta.UnmarshalVT(value) != nil {
 		return nil
 	}
 	return meta
@@ -224,7 +223,7 @@ func (ld *loader) loadSettings(sh *shard) error {
 // loadLeases rebuilds the index of active leases.
 func (ld *loader) loadLeases(sh *shard) error {
 	rows := ld.host.Rows(sh.id)
-	stored, err := leases.ReadAll(rows)
+	stored, err := polls.ReadLeases(rows)
 	err = readError("leases", sh.id, rows, err)
 	for more := err == nil; more; more = len(stored) > 0 {
 		ld.mu.Lock()
@@ -238,12 +237,12 @@ func (ld *loader) loadLeases(sh *shard) error {
 // leases, and its response may have been lost.
 func (ld *loader) adopt(sh *shard) error {
 	ld.mu.Lock()
-	var active []leases.Active
+	var active []polls.ActiveLeases
 	for p := range ld.polls.All() {
 		active = sh.leases.AppendActive(active, p.Request.ClaimID)
 	}
 	ld.mu.Unlock()
-	slices.SortFunc(active, func(a, b leases.Active) int { return cmp.Compare(a.ClaimID, b.ClaimID) })
+	slices.SortFunc(active, func(a, b polls.ActiveLeases) int { return cmp.Compare(a.ClaimID, b.ClaimID) })
 	for _, a := range active {
 		found, err := readLeases(ld.host, a)
 		if err != nil {
@@ -262,7 +261,7 @@ func (ld *loader) adopt(sh *shard) error {
 func (ld *loader) discover(sh *shard) error {
 	for done := false; !done; {
 		rows := ld.host.Rows(sh.id)
-		found, err := scan.Discover(rows)
+		found, err := ready.DiscoverScan(rows)
 		if err = readError("ready executions", sh.id, rows, err); err != nil {
 			return err
 		}

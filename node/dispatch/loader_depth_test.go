@@ -4,24 +4,25 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 func TestTheShardsOfANodeDivideWhatATakeoverCounts(t *testing.T) {
 	const minShardDepth, censusStep = 65_536, 2048
 	const backlog = minShardDepth + 1
-	keys := make([]string, backlog)
-	for i := range keys {
-		keys[i] = string(fsm.ReadyKey(&storagev1.Execution{
+	fairnessKeys := make([]string, backlog)
+	for i := range fairnessKeys {
+		fairnessKeys[i] = string(keys.Ready(&storagev1.Execution{
 			Tenant: "t", JobId: "a", Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMs: int64(i + 1),
 			Template: &storagev1.Template{Queue: "q"},
 		}))
 	}
 	for led, want := range map[uint32]ShardBacklog{1: {Ready: backlog, Exact: true}, 17: {Ready: minShardDepth}} {
 		m := newFixture(t)
-		m.keys = keys
+		m.keys = fairnessKeys
 		for id := range led {
 			m.d.Takeover(id, 1)
 		}
@@ -41,17 +42,17 @@ func TestTheShardsOfANodeDivideWhatATakeoverCounts(t *testing.T) {
 
 func TestATakeoverCountsAChangeOnceIfItIsReportedLate(t *testing.T) {
 	a, b := readyRef(t, "q", "t", "", "a"), readyRef(t, "q", "t", "", "b")
-	add, remove := fsm.Effects{Ready: []fsm.ReadyRef{b}}, fsm.Effects{Unready: [][]byte{b.Key}}
+	add, remove := result.Effects{Ready: []result.ReadyRef{b}}, result.Effects{Unready: [][]byte{b.Key}}
 	for name, c := range map[string]struct {
 		stored        []string
-		before, after []fsm.Effects
+		before, after []result.Effects
 		want          int64
 	}{
-		"addition that it saw":     {stored: []string{string(a.Key), string(b.Key)}, after: []fsm.Effects{add}, want: 2},
-		"removal that it saw":      {stored: []string{string(a.Key)}, after: []fsm.Effects{remove}, want: 1},
-		"later addition":           {stored: []string{string(a.Key)}, after: []fsm.Effects{add}, want: 2},
-		"later removal":            {stored: []string{string(a.Key), string(b.Key)}, after: []fsm.Effects{remove}, want: 1},
-		"both before it has begun": {before: []fsm.Effects{add, remove}},
+		"addition that it saw":     {stored: []string{string(a.Key), string(b.Key)}, after: []result.Effects{add}, want: 2},
+		"removal that it saw":      {stored: []string{string(a.Key)}, after: []result.Effects{remove}, want: 1},
+		"later addition":           {stored: []string{string(a.Key)}, after: []result.Effects{add}, want: 2},
+		"later removal":            {stored: []string{string(a.Key), string(b.Key)}, after: []result.Effects{remove}, want: 1},
+		"both before it has begun": {before: []result.Effects{add, remove}},
 	} {
 		m := newFixture(t)
 		m.keys = c.stored

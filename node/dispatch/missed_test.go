@@ -4,7 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -26,18 +27,18 @@ func TestAPauseEndsBetweenTheOccurrencesThatAreNoticedWithIt(t *testing.T) {
 // Jobs with a start deadline never wait as timers for a worker.
 func TestABusyNodeMissesNoJobThatItIsTooSlowToFire(t *testing.T) {
 	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
-		const jobs = 6 * fsm.MaxBatch
+		const jobs = 6 * bound.MaxBatch
 		items := w.createItems(numbered(jobs, job{in: time.Second}))[0]
 		for _, item := range items {
 			item.CatchUp, item.Template.StartDeadlineMs = storagev1.CatchUp_CATCH_UP_NONE, time.Hour.Milliseconds()
 		}
-		for ; len(items) > 0; items = items[fsm.MaxBatch:] {
-			w.do(0, &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: items[:fsm.MaxBatch]}})
+		for ; len(items) > 0; items = items[bound.MaxBatch:] {
+			w.do(0, &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: items[:bound.MaxBatch]}})
 		}
 		w.d.SetBusy(true)
 		w.turn.Store(int64(20 * time.Second))
 		time.Sleep(5 * time.Minute)
-		if n := w.rowsOf(fsm.KindReady); n != jobs {
+		if n := w.rowsOf(keys.KindReady); n != jobs {
 			t.Errorf("%d of %d jobs are ready", n, jobs)
 		}
 	})

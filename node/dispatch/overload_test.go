@@ -8,10 +8,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // The costs of a modelled node.
@@ -75,7 +78,7 @@ type modelledNode struct {
 
 type shardFlow struct {
 	shard uint32
-	flow  fsm.TimerFlow
+	flow  rows.TimerFlow
 }
 
 // start returns a node that has a burst of jobs due now, and a steady rate of jobs after it, and any other jobs.
@@ -130,7 +133,7 @@ func (n *modelledNode) createNow(jobs ...job) {
 
 func (n *modelledNode) createDue() {
 	var due []job
-	for ; len(n.upcoming) > 0 && n.upcoming[0].in <= n.clock.Sub(n.began) && len(due) < fsm.MaxBatch; n.upcoming = n.upcoming[1:] {
+	for ; len(n.upcoming) > 0 && n.upcoming[0].in <= n.clock.Sub(n.began) && len(due) < bound.MaxBatch; n.upcoming = n.upcoming[1:] {
 		due = append(due, n.upcoming[0])
 		due[len(due)-1].in = 0
 	}
@@ -143,9 +146,9 @@ func (n *modelledNode) createDue() {
 }
 
 // applyNow applies a command in an entry of its own, at no cost.
-func (n *modelledNode) applyNow(shard uint32, cmd *storagev1.Command) (result fsm.Result) {
-	n.apply(n.shards[shard], []proposed{{shard, cmd, func(r fsm.Result, _ error) { result = r }}})()
-	return result
+func (n *modelledNode) applyNow(shard uint32, cmd *storagev1.Command) (res result.Result) {
+	n.apply(n.shards[shard], []proposed{{shard, cmd, func(r result.Result, _ error) { res = r }}})()
+	return res
 }
 
 func (n *modelledNode) load() {
@@ -223,12 +226,12 @@ func (n *modelledNode) succeed(leases []*storagev1.Execution) {
 		if e.JobId != n.abandons {
 			done := &byShard[n.ShardOf(e.Tenant, e.JobId)]
 			done.Items = append(done.Items, &storagev1.Completion{
-				ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
+				ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
 			})
 		}
 	}
 	for i := range byShard {
-		n.Propose(uint32(i), &storagev1.Command{Completions: &byShard[i]}, func(fsm.Result, error) {})
+		n.Propose(uint32(i), &storagev1.Command{Completions: &byShard[i]}, func(result.Result, error) {})
 	}
 }
 
@@ -241,7 +244,7 @@ func (n *modelledNode) checkOrder(e *storagev1.Execution) {
 	}
 	flow := shardFlow{
 		n.ShardOf(e.Tenant, e.JobId),
-		fsm.TimerFlow{Queue: e.Template.Queue, Tenant: e.Tenant, Priority: e.Template.Priority, FairnessKey: e.Template.FairnessKey},
+		rows.TimerFlow{Queue: e.Template.Queue, Tenant: e.Tenant, Priority: e.Template.Priority, FairnessKey: e.Template.FairnessKey},
 	}
 	if other := n.latest[flow]; other != nil && dueMS(other) != dueMS(e) && (dueMS(other) < dueMS(e)) != (other.Fencing < e.Fencing) {
 		n.t.Fatalf("jobs %s and %s of %v started out of order", other.JobId, e.JobId, flow)
@@ -278,7 +281,7 @@ func TestABurstLargerThanTheWheelIsLeasedDirectly(t *testing.T) {
 				w.lead(w.shards[0])
 			}
 			w.take(n/100, 100, 0)
-			if leased := w.rowsOf(fsm.KindLeased); leased != n || w.readyRows.Load() > 0 {
+			if leased := w.rowsOf(keys.KindLeased); leased != n || w.readyRows.Load() > 0 {
 				t.Errorf("taken over: %t: %d leases, with %d ready rows", isTakenOver, leased, w.readyRows.Load())
 			}
 		})

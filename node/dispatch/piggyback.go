@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	sharding "github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
+	sharding "github.com/carillon-scheduler/carillon/shard"
 )
 
 // maxPiggybacked bounds the commands that wait for the next entries.

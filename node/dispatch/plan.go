@@ -6,11 +6,11 @@ import (
 	"slices"
 	"time"
 
-	sharding "github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	sharding "github.com/carillon-scheduler/carillon/shard"
 )
 
 // runPlanner makes a plan whenever it is woken or its sleep ends.

@@ -6,10 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/leases"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 func validate(r *backend.PollRequest) error {
@@ -220,7 +219,7 @@ func (d *Dispatcher) Release(leases []*storagev1.Execution) {
 }
 
 // readLeases reads the executions of active leases, without the lock.
-func readLeases(host Host, active ...leases.Active) (all []*storagev1.Execution, err error) {
+func readLeases(host Host, active ...polls.ActiveLeases) (all []*storagev1.Execution, err error) {
 	for _, a := range active {
 		rows := host.Rows(a.Shard)
 		found, err := a.Read(rows)

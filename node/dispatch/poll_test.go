@@ -11,10 +11,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 func ids(leases []*storagev1.Execution) []string {
@@ -44,9 +44,9 @@ func TestW10_300PollsAnd100ReadyGive100Leases(t *testing.T) {
 					w.create(numbered(100, job{in: time.Second})...)
 				}
 				polls.Wait()
-				if granted.Load() != 100 || w.rowsOf(fsm.KindLeased) != 100 || w.rowsOf(fsm.KindReady) != 0 {
+				if granted.Load() != 100 || w.rowsOf(keys.KindLeased) != 100 || w.rowsOf(keys.KindReady) != 0 {
 					t.Errorf("%d leases delivered, %d in the rows, %d ready; must be 100, 100, 0",
-						granted.Load(), w.rowsOf(fsm.KindLeased), w.rowsOf(fsm.KindReady))
+						granted.Load(), w.rowsOf(keys.KindLeased), w.rowsOf(keys.KindReady))
 				}
 			})
 		})
@@ -291,7 +291,7 @@ func TestStopEndsPollsAndStillReleases(t *testing.T) {
 		}
 		w.d.Release(leases)
 		time.Sleep(time.Second)
-		if n := w.rowsOf(fsm.KindReady); n != 1 {
+		if n := w.rowsOf(keys.KindReady); n != 1 {
 			t.Errorf("%d executions are ready after the release, must be 1", n)
 		}
 	})

@@ -11,11 +11,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 var (
@@ -93,7 +94,7 @@ func (c *chaos) run() {
 		}
 	}
 	for range 600 {
-		if c.rowsOf(fsm.KindEnded) == c.jobs {
+		if c.rowsOf(keys.KindEnded) == c.jobs {
 			break
 		}
 		time.Sleep(time.Second)
@@ -103,9 +104,9 @@ func (c *chaos) run() {
 	c.d.SetInterest("far", nil)
 	time.Sleep(time.Minute)
 	synctest.Wait()
-	if ended := c.rowsOf(fsm.KindEnded); ended != c.jobs {
+	if ended := c.rowsOf(keys.KindEnded); ended != c.jobs {
 		c.t.Errorf("%d of %d jobs ended; ready %d, leased %d, timers %d; stats %+v", ended, c.jobs,
-			c.rowsOf(fsm.KindReady), c.rowsOf(fsm.KindLeased), c.rowsOf(fsm.KindTimer), c.d.Stats())
+			c.rowsOf(keys.KindReady), c.rowsOf(keys.KindLeased), c.rowsOf(keys.KindTimer), c.d.Stats())
 	}
 	s := c.d.Stats()
 	c.t.Logf("%d jobs, %d entries: %+v", c.jobs, c.entries.Load(), s.Counters)
@@ -199,9 +200,9 @@ func (c *chaos) finish(leases []*storagev1.Execution) {
 		done := make(chan struct{})
 		c.Propose(c.ShardOf(e.Tenant, e.JobId), &storagev1.Command{Completions: &storagev1.Completions{
 			Items: []*storagev1.Completion{{
-				ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
+				ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
 			}},
-		}}, func(fsm.Result, error) { close(done) })
+		}}, func(result.Result, error) { close(done) })
 		<-done
 	}
 }

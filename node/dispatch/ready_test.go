@@ -8,11 +8,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // Of one tenant and priority the oldest goes first, also of several shards.
@@ -189,8 +189,8 @@ func TestStepDownWithClaimsInFlight(t *testing.T) {
 		w.signal()
 		polls.Wait()
 		rest := w.poll("d", 40, time.Second)
-		if len(got) == 0 || len(got)+len(rest) != 40 || w.rowsOf(fsm.KindLeased) != 40 {
-			t.Errorf("got %d and %d, leased are %d; must be 40", len(got), len(rest), w.rowsOf(fsm.KindLeased))
+		if len(got) == 0 || len(got)+len(rest) != 40 || w.rowsOf(keys.KindLeased) != 40 {
+			t.Errorf("got %d and %d, leased are %d; must be 40", len(got), len(rest), w.rowsOf(keys.KindLeased))
 		}
 	})
 }
@@ -205,8 +205,8 @@ func TestPollAdoptsWhatItsClaimGotBeforeAFailover(t *testing.T) {
 		var polls sync.WaitGroup
 		polls.Go(func() { got = w.poll("c", 10, time.Minute) })
 		synctest.Wait() // applied; the loop sleeps through its turn
-		if w.rowsOf(fsm.KindLeased) != 5 {
-			t.Fatalf("%d are leased", w.rowsOf(fsm.KindLeased))
+		if w.rowsOf(keys.KindLeased) != 5 {
+			t.Fatalf("%d are leased", w.rowsOf(keys.KindLeased))
 		}
 		w.depose(sh)
 		time.Sleep(5 * time.Millisecond)

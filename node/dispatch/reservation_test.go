@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // Tenant a has a rate and a backlog in two queues. The workers of "idle" take whatever may start at once; q has a part all the same, and the rate is used.

@@ -3,13 +3,13 @@ package dispatch
 import (
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	sharding "github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	sharding "github.com/carillon-scheduler/carillon/shard"
 )
 
 // round is the set of commands that one plan proposes to one shard.
@@ -50,27 +50,27 @@ func (r *round) claim(p *polls.Poll) *claim {
 
 // proposals builds the commands of a round.
 func (d *Dispatcher) proposals(r *round) (list []sharding.Command) {
-	add := func(cmd *storagev1.Command, done func(fsm.Result, error)) {
+	add := func(cmd *storagev1.Command, done func(result.Result, error)) {
 		list = append(list, sharding.Command{Shard: r.shard.id, Command: cmd, Done: done})
 	}
 	if len(r.releases) > 0 {
 		add(&storagev1.Command{Completions: &storagev1.Completions{Items: r.releases}},
-			func(result fsm.Result, err error) { d.releasesDone(r, result, err) })
+			func(result result.Result, err error) { d.releasesDone(r, result, err) })
 	}
 	for _, c := range r.claims {
 		cmd, req := c.Command(), &c.poll.Request
 		cmd.ClaimId, cmd.Worker, cmd.LeaseMs = req.ClaimID, req.Worker, req.LeaseMS
-		add(&storagev1.Command{Claim: cmd}, func(result fsm.Result, err error) { d.claimDone(r, c, result, err) })
+		add(&storagev1.Command{Claim: cmd}, func(result result.Result, err error) { d.claimDone(r, c, result, err) })
 	}
 	if r.advance != nil {
-		add(&storagev1.Command{Advance: r.advance}, func(result fsm.Result, err error) { d.advanceDone(r, result, err) })
+		add(&storagev1.Command{Advance: r.advance}, func(result result.Result, err error) { d.advanceDone(r, result, err) })
 	}
 	r.pending = len(list)
 	return list
 }
 
 // refused reports whether a proposal failed or was rejected, and if so makes the shard back off.
-func (d *Dispatcher) refused(r *round, result *fsm.Result, err error) bool {
+func (d *Dispatcher) refused(r *round, result *result.Result, err error) bool {
 	if err == nil && result.Refusal == nil {
 		return false
 	}
@@ -79,7 +79,7 @@ func (d *Dispatcher) refused(r *round, result *fsm.Result, err error) bool {
 }
 
 // finishOne counts one result of a round. After the last one, the shard can have a new round.
-func (d *Dispatcher) finishOne(r *round, result *fsm.Result) {
+func (d *Dispatcher) finishOne(r *round, result *result.Result) {
 	r.fired += result.Fired
 	d.counts.Fired += uint64(result.Fired)
 	if r.pending--; r.pending == 0 {
@@ -90,7 +90,7 @@ func (d *Dispatcher) finishOne(r *round, result *fsm.Result) {
 }
 
 // claimDone handles the result of a claim.
-func (d *Dispatcher) claimDone(r *round, c *claim, result fsm.Result, err error) {
+func (d *Dispatcher) claimDone(r *round, c *claim, result result.Result, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	sh, now := r.shard, d.cfg.Clock()
@@ -118,15 +118,15 @@ func (d *Dispatcher) claimDone(r *round, c *claim, result fsm.Result, err error)
 
 // closeIfMalformed closes a poll whose request the state machine rejected as invalid. Otherwise every plan would retry
 // it and delay the shard's other work. Package rpc rejects such requests first.
-func (d *Dispatcher) closeIfMalformed(p *polls.Poll, result *fsm.Result) {
-	if r := result.Refusal; r != nil && r.Code == fsm.InvalidArgument {
+func (d *Dispatcher) closeIfMalformed(p *polls.Poll, res *result.Result) {
+	if r := res.Refusal; r != nil && r.Code == result.InvalidArgument {
 		d.cfg.Logger.Error("a poll was refused", "claim", p.Request.ClaimID, "field", r.Field, "reason", r.Message)
 		d.polls.Close(p, d.cfg.Clock())
 	}
 }
 
 // releasesDone handles the result of releasing leases.
-func (d *Dispatcher) releasesDone(r *round, result fsm.Result, err error) {
+func (d *Dispatcher) releasesDone(r *round, result result.Result, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.leases.EndRelease(r.shard.leases, &result, err)

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 )
 
@@ -28,7 +28,7 @@ func TestASkippedPickIsReloadedWhileItsRoundIsStillInFlight(t *testing.T) {
 			if len(round) != claims {
 				t.Errorf("the round has %d commands, want %d", len(round), claims)
 			}
-			round[0].done(fsm.Result{}, nil)
+			round[0].done(result.Result{}, nil)
 			time.Sleep(100 * time.Millisecond)
 		}
 		w.held.Store(false)

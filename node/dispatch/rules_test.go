@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -212,7 +212,7 @@ func TestOverloadStartsJitteredJobsInTheOrderInWhichTheyWereDue(t *testing.T) {
 		"across a failover":  {overload{}, func(n *modelledNode) { idle(n); n.failOver(time.Second) }, true},
 		"as rows of level 4": {overload{level: 4}, func(n *modelledNode) {
 			idle(n)
-			n.level = fsm.MaxLevel
+			n.level = bound.MaxLevel
 			n.failOver(time.Second)
 			for n.applyNow(0, &storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: 100}}).More {
 				n.step(0)
@@ -261,7 +261,7 @@ func TestOverloadDoesNotDelayLeaseExpiries(t *testing.T) {
 
 func TestOverloadMissesNoJob(t *testing.T) {
 	testtier.Slow(t)
-	const jobs, late = 2400, (fsm.MissedAfterMS + 10_000) * time.Millisecond
+	const jobs, late = 2400, (bound.MissedAfterMS + 10_000) * time.Millisecond
 	work := func(n *modelledNode) { n.workUntil(late) }
 	failOver := func(n *modelledNode) {
 		work(n)
@@ -272,7 +272,7 @@ func TestOverloadMissesNoJob(t *testing.T) {
 		for ; n.clock.Sub(n.began) < late; n.clock = n.clock.Add(5 * time.Second) {
 			n.applyNow(0, &storagev1.Command{Advance: &storagev1.Advance{Defers: true}})
 		}
-		n.level = fsm.BaseLevel
+		n.level = bound.BaseLevel
 		n.failOver(time.Second)
 	}
 	for name, c := range map[string]struct {

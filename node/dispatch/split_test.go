@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -16,10 +16,10 @@ type sealedHost struct {
 }
 
 func (h sealedHost) Rows(uint32) Rows              { return h }
-func (h sealedHost) Get(key []byte) ([]byte, bool) { return h.meta, bytes.Equal(key, fsm.MetaKey()) }
+func (h sealedHost) Get(key []byte) ([]byte, bool) { return h.meta, bytes.Equal(key, keys.Meta()) }
 
 func TestOnlyTheFirstLeaderOfAChildReleasesItsParentsUndeliveredLeases(t *testing.T) {
-	split := &storagev1.Split{Parent: 0, Heir: 1, Other: 2, Pivot: uint32(fsm.Slot("t", "job"))}
+	split := &storagev1.Split{Parent: 0, Heir: 1, Other: 2, Pivot: uint32(keys.Slot("t", "job"))}
 	meta, err := (&storagev1.Meta{Split: split, Seal: &storagev1.Seal{Index: 1, Term: 5}}).MarshalVT()
 	if err != nil {
 		t.Fatal(err)

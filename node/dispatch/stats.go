@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/tally"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 )
 
@@ -148,7 +148,7 @@ func (d *Dispatcher) Loads() (loads map[Party]Load, all Load) {
 			loads[p] = Load{Started: loads[p].Started + n}
 		}
 	}
-	d.eachBacklog(func(b *tally.Backlog) *tally.Tally { return &b.ByKey }, func(_ uint32, waiting tally.Tally, _ bool) {
+	d.eachBacklog(func(b *ready.Backlog) *ready.Tally { return &b.ByKey }, func(_ uint32, waiting ready.Tally, _ bool) {
 		all.Ready += waiting.All
 		for p, n := range waiting.Of {
 			loads[p] = Load{loads[p].Started, loads[p].Ready + n}
@@ -167,21 +167,21 @@ type ShardBacklog struct {
 
 // Backlogs returns the number of ready executions of each tenant in each queue, in the shards led here, and their sum in each
 // shard. It holds the lock only while it copies one tally at a time.
-func (d *Dispatcher) Backlogs() (ready map[Party]int64, shards map[uint32]ShardBacklog) {
-	ready, shards = map[Party]int64{}, map[uint32]ShardBacklog{}
-	d.eachBacklog(func(b *tally.Backlog) *tally.Tally { return &b.ByQueue }, func(id uint32, backlog tally.Tally, isCounted bool) {
+func (d *Dispatcher) Backlogs() (byParty map[Party]int64, shards map[uint32]ShardBacklog) {
+	byParty, shards = map[Party]int64{}, map[uint32]ShardBacklog{}
+	d.eachBacklog(func(b *ready.Backlog) *ready.Tally { return &b.ByQueue }, func(id uint32, backlog ready.Tally, isCounted bool) {
 		var sum int64
 		for p, n := range backlog.Of {
-			ready[p] += n
+			byParty[p] += n
 			sum += n
 		}
 		shards[id] = ShardBacklog{Ready: sum, Exact: isCounted && sum == backlog.All}
 	})
-	return ready, shards
+	return byParty, shards
 }
 
 // eachBacklog calls fn, without the lock, with a copy of one of each shard's tallies.
-func (d *Dispatcher) eachBacklog(choose func(*tally.Backlog) *tally.Tally, fn func(shard uint32, t tally.Tally, isCounted bool)) {
+func (d *Dispatcher) eachBacklog(choose func(*ready.Backlog) *ready.Tally, fn func(shard uint32, t ready.Tally, isCounted bool)) {
 	d.mu.Lock()
 	led := slices.Clone(d.shards.led)
 	d.mu.Unlock()

@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	sharding "github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	sharding "github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // Plan makes one plan, submits its proposals and sends its notifications. It returns how long the planner may sleep

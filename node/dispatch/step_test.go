@@ -4,10 +4,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // stepped is a host and a dispatcher in one goroutine, by a clock that stands unless the test moves it.
@@ -63,7 +64,7 @@ func (s *stepped) createOne(in time.Duration) {
 
 // put applies a command at once: nothing is planned or loaded for it yet.
 func (s *stepped) put(cmd *storagev1.Command) {
-	s.apply(s.shards[0], []proposed{{0, cmd, func(r fsm.Result, err error) {
+	s.apply(s.shards[0], []proposed{{0, cmd, func(r result.Result, err error) {
 		if err != nil || r.Refusal != nil {
 			s.t.Fatalf("not applied: %+v, %v", r.Refusal, err)
 		}
@@ -98,7 +99,7 @@ func TestSteppingOnAManualClock(t *testing.T) {
 		t.Fatalf("due: %v, %v", got, over)
 	}
 	again, _, err := s.d.Begin(backend.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 1, Wait: time.Second})
-	if err != nil || len(again) != 1 || again[0].Fencing != got[0].Fencing || fsm.ExecutionID(again[0]) != fsm.ExecutionID(got[0]) {
+	if err != nil || len(again) != 1 || again[0].Fencing != got[0].Fencing || keys.ExecutionID(again[0]) != keys.ExecutionID(got[0]) {
 		t.Errorf("the claim again: %v, %v", again, err)
 	}
 }

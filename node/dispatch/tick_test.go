@@ -7,12 +7,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 const tick = 25 * time.Millisecond
@@ -84,8 +85,8 @@ func TestAManualClockHasNoSlowTicks(t *testing.T) {
 	n.createNow(job{id: "a", in: 1001 * time.Millisecond}, job{id: "b", in: 1005 * time.Millisecond})
 	for i, step := range []time.Duration{1001 * time.Millisecond, 4 * time.Millisecond} {
 		now = now.Add(step)
-		if n.step(0); n.rowsOf(fsm.KindReady) != i+1 {
-			t.Errorf("%d jobs have fired, want %d", n.rowsOf(fsm.KindReady), i+1)
+		if n.step(0); n.rowsOf(keys.KindReady) != i+1 {
+			t.Errorf("%d jobs have fired, want %d", n.rowsOf(keys.KindReady), i+1)
 		}
 	}
 }
@@ -126,10 +127,10 @@ func TestOnlyAClaimThatDoesNotWaitFiresAheadOfTheTick(t *testing.T) {
 // piggyback completes a lease through Piggyback. The channel receives the time that this took.
 func (w *world) piggyback(lease *storagev1.Execution) <-chan time.Duration {
 	took, began := make(chan time.Duration, 1), time.Now()
-	item := &storagev1.Completion{ExecutionId: fsm.ExecutionID(lease), Fencing: lease.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED}
+	item := &storagev1.Completion{ExecutionId: keys.ExecutionID(lease), Fencing: lease.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED}
 	w.d.Piggyback([]shard.Command{{
 		Command: &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{item}}},
-		Done: func(result fsm.Result, err error) {
+		Done: func(result result.Result, err error) {
 			if err != nil || result.Items[0].Refusal != nil {
 				w.t.Errorf("the completion failed: %+v, %v", result, err)
 			}

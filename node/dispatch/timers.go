@@ -4,8 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/tick"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 )
 
@@ -19,7 +18,7 @@ type timerIndex struct {
 
 	// plannedMS is Host.Now at the last plan.
 	plannedMS int64
-	ticker    tick.Ticker
+	ticker    timerTicker
 }
 
 // setLimits must be called when the number of shards changes.
@@ -34,7 +33,7 @@ func (ti *timerIndex) setLimits() {
 }
 
 // applied records an entry's changes to timers, and reports whether the planner must wake sooner.
-func (ti *timerIndex) applied(sh *shard, effects *fsm.Effects, nowMS int64) (wake bool) {
+func (ti *timerIndex) applied(sh *shard, effects *result.Effects, nowMS int64) (wake bool) {
 	nextMS := sh.timers.NextMS()
 	for i := range effects.TimerChanges {
 		if atMS, isAdded := sh.timers.Apply(&effects.TimerChanges[i]); isAdded {

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -25,7 +25,7 @@ func TestDueToReturnedPollTakesOneEntry(t *testing.T) {
 		if len(got) != 1 || late(got[0]) > turnTime+time.Millisecond {
 			t.Fatalf("got %v, late by %v", ids(got), late(got[0]))
 		}
-		if w.entries.Load() != before+1 || w.rowsOf(fsm.KindReady) != 0 {
+		if w.entries.Load() != before+1 || w.rowsOf(keys.KindReady) != 0 {
 			t.Errorf("%d entries, must be 1: fired into the poll's hands", w.entries.Load()-before)
 		}
 	})
@@ -36,7 +36,7 @@ func TestWithoutAPollWhatIsDueBecomesReady(t *testing.T) {
 		due := w.now() + 1000
 		w.create(numbered(50, job{in: time.Second})...)
 		time.Sleep(2 * time.Second)
-		if n := w.rowsOf(fsm.KindReady); n != 50 {
+		if n := w.rowsOf(keys.KindReady); n != 50 {
 			t.Fatalf("%d are ready, must be 50", n)
 		}
 		if q := w.d.Stats().Queues["q"]; q.Ready != 50 || q.OldestNominalMS != due {
@@ -60,14 +60,14 @@ func TestDueTimersWaitAGraceForWorkersThatAreAbout(t *testing.T) {
 		time.Sleep(500 * time.Millisecond)
 		w.poll("c2", 1, 490*time.Millisecond)
 		time.Sleep(50 * time.Millisecond)
-		if n := w.rowsOf(fsm.KindReady); n != 0 {
+		if n := w.rowsOf(keys.KindReady); n != 0 {
 			t.Errorf("fired with nobody to take it, 40 ms after it was due and 50 after a poll left")
 		}
 		if got := w.poll("c3", 1, time.Minute); len(got) != 1 || got[0].JobId != "b" || w.readyRows.Load() != 0 {
 			t.Errorf("got %v with %d ready rows", ids(got), w.readyRows.Load())
 		}
 		time.Sleep(time.Second)
-		if n := w.rowsOf(fsm.KindReady); n != 1 {
+		if n := w.rowsOf(keys.KindReady); n != 1 {
 			t.Errorf("%d are ready: after the grace it fires all the same", n)
 		}
 	})

@@ -12,6 +12,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -77,10 +80,10 @@ func newBenchShard(b *testing.B) *benchShard {
 	s.must(err)
 	b.Cleanup(func() { s.must(engine.Close()) })
 	s.engine, s.random = engine, rand.New(s.source)
-	s.rows = store.NewShard(engine, 1, store.NewCache(64<<20/benchScale, fsm.KindReady, fsm.KindLeased))
+	s.rows = store.NewShard(engine, 1, store.NewCache(64<<20/benchScale, keys.KindReady, keys.KindLeased))
 	s.machine = fsm.Open(1, s.rows)
 	s.apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1}})
-	s.apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.MaxLevel}})
+	s.apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: bound.MaxLevel}})
 	return s
 }
 
@@ -90,7 +93,7 @@ func (s *benchShard) must(err error) {
 	}
 }
 
-func (s *benchShard) apply(c *storagev1.Command) (result fsm.Result) {
+func (s *benchShard) apply(c *storagev1.Command) (result result.Result) {
 	s.index++
 	s.rows.Together(func() {
 		results, effects := s.machine.Apply(s.rows, s.index, &storagev1.Entry{Term: 1, StampMs: s.now, Commands: []*storagev1.Command{c}})
@@ -130,7 +133,7 @@ func (s *benchShard) step() {
 	done := &storagev1.Completions{}
 	for _, e := range s.apply(&storagev1.Command{Advance: &storagev1.Advance{Demand: demand}}).Leases {
 		done.Items = append(done.Items, &storagev1.Completion{
-			ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
+			ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
 		})
 	}
 	s.apply(&storagev1.Command{Completions: done})

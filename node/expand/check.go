@@ -4,7 +4,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -14,16 +17,16 @@ const maxChecked = 50_000
 // Check reports cron jobs whose horizons do not match their schedules. It skips horizons that were computed with other
 // time zone data, and times that are already due, which may come from older data. On a large shard it checks only a sample
 // of the jobs; successive values of turn select different samples.
-func (e *Evaluator) Check(r fsm.Reader, turn uint64, report func(fsm.Violation)) {
-	meta := fsm.ReadMeta(r)
+func (e *Evaluator) Check(r rows.Reader, turn uint64, report func(check.Violation)) {
+	meta := rows.ReadMeta(r)
 	share := meta.Jobs/maxChecked + 1
 	seen := turn
-	fsm.ScanCron(r, func(key []byte, ref fsm.JobRef, j *storagev1.Job) bool {
+	query.ScanCron(r, func(key []byte, ref keys.JobRef, j *storagev1.Job) bool {
 		if seen++; seen%share != 0 || j.GetHorizon().GetZoneVersion() != e.ZoneVersion {
 			return true
 		}
 		if detail := e.checkJob(j, max(j.WatermarkMs, meta.ClockMs)); detail != "" {
-			report(fsm.Violation{Rule: fsm.RuleSchedule, Key: key, Detail: detail})
+			report(check.Violation{Rule: check.RuleSchedule, Key: key, Detail: detail})
 		}
 		return true
 	})

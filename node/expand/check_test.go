@@ -4,12 +4,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/check"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-func (w *world) checkSchedules(e Evaluator) (found []fsm.Violation) {
-	e.Check(w.read(), 7, func(v fsm.Violation) { found = append(found, v) })
+func (w *world) checkSchedules(e Evaluator) (found []check.Violation) {
+	e.Check(w.read(), 7, func(v check.Violation) { found = append(found, v) })
 	return found
 }
 
@@ -27,7 +27,7 @@ func TestCheck(t *testing.T) {
 		}
 	}
 	found := w.checkSchedules(Evaluator{ZoneVersion: real.ZoneVersion, Horizon: withZones(real.ZoneVersion, 5).Horizon})
-	if len(found) != 1 || found[0].Rule != fsm.RuleSchedule || !strings.Contains(string(found[0].Key), "gap") {
+	if len(found) != 1 || found[0].Rule != check.RuleSchedule || !strings.Contains(string(found[0].Key), "gap") {
 		t.Errorf("another schedule: %v", found)
 	}
 	if found := w.checkSchedules(withZones("2036a", 5)); len(found) > 0 {

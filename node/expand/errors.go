@@ -3,7 +3,7 @@ package expand
 import (
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -11,7 +11,7 @@ import (
 // that the evaluator and the state machine disagree.
 type WrongItem struct {
 	Item    *storagev1.ExpandJob
-	Refusal *fsm.Refusal
+	Refusal *result.Refusal
 }
 
 func (w *WrongItem) Error() string {

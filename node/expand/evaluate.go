@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 const (
@@ -44,7 +46,7 @@ type Batch struct {
 	Items []*storagev1.ExpandJob
 	// itemJobs[i] is the job of Items[i]. needsMore marks the jobs that need another expansion right after this one.
 	itemJobs  []job
-	needsMore map[fsm.JobRef]bool
+	needsMore map[keys.JobRef]bool
 	// settled jobs need no expansion. failed jobs could not be evaluated, and err is the first of their errors. deferred
 	// jobs did not fit in the batch's time or size budget.
 	settled, failed, deferred []job
@@ -69,7 +71,7 @@ func (b *Batch) Err() error {
 
 // Evaluate reads the given jobs and computes their expansions at nowMS, the time of the disciplined clock. It always
 // evaluates at least one job, and stops early when the command is full or outOfTime returns true.
-func (e *Evaluator) Evaluate(rows fsm.Reader, jobs []job, nowMS int64, outOfTime func() bool) (b *Batch) {
+func (e *Evaluator) Evaluate(rows rows.Reader, jobs []job, nowMS int64, outOfTime func() bool) (b *Batch) {
 	if shared, ok := rows.(interface{ Together(func()) }); ok { // see store.Reader.Together
 		shared.Together(func() { b = e.evaluate(rows, jobs, nowMS, outOfTime) })
 		return b
@@ -77,10 +79,10 @@ func (e *Evaluator) Evaluate(rows fsm.Reader, jobs []job, nowMS int64, outOfTime
 	return e.evaluate(rows, jobs, nowMS, outOfTime)
 }
 
-func (e *Evaluator) evaluate(rows fsm.Reader, jobs []job, nowMS int64, outOfTime func() bool) *Batch {
-	b := &Batch{needsMore: map[fsm.JobRef]bool{}}
+func (e *Evaluator) evaluate(r rows.Reader, jobs []job, nowMS int64, outOfTime func() bool) *Batch {
+	b := &Batch{needsMore: map[keys.JobRef]bool{}}
 	bytes, missedClockMS := 0, nowMS
-	metaErr := shard.CatchCorrupt(func() { missedClockMS = fsm.MissedClockMS(fsm.ReadMeta(rows), nowMS) })
+	metaErr := shard.CatchCorrupt(func() { missedClockMS = rows.MissedClockMS(rows.ReadMeta(r), nowMS) })
 	for i, j := range jobs {
 		if i > 0 && (bytes > maxBatchBytes || outOfTime()) {
 			b.deferred = jobs[i:]
@@ -88,7 +90,7 @@ func (e *Evaluator) evaluate(rows fsm.Reader, jobs []job, nowMS int64, outOfTime
 		}
 		var row *storagev1.Job
 		var item *storagev1.ExpandJob
-		err := cmp.Or(metaErr, shard.CatchCorrupt(func() { row = fsm.ReadJobWithPhase(rows, j.ref, j.phaseMS) }))
+		err := cmp.Or(metaErr, shard.CatchCorrupt(func() { row = rows.ReadJobWithPhase(r, j.ref, j.phaseMS) }))
 		x := expansion{Evaluator: e, job: row, nowMS: nowMS, missedClockMS: missedClockMS, outOfTime: outOfTime}
 		if err == nil {
 			item, err = x.run()
@@ -120,7 +122,7 @@ type expansion struct {
 	job       *storagev1.Job
 	nowMS     int64
 	outOfTime func() bool
-	// missedClockMS is fsm.MissedClockMS at nowMS.
+	// missedClockMS is rows.MissedClockMS at nowMS.
 	missedClockMS int64
 	// more is set if this expansion is incomplete and the job needs another one immediately.
 	more bool
@@ -139,7 +141,7 @@ func (x *expansion) run() (*storagev1.ExpandJob, error) {
 	known, from := h.GetNextMs(), max(h.GetToMs(), j.WatermarkMs)
 	isActive := j.State == storagev1.JobState_JOB_STATE_ACTIVE
 	switch {
-	case fsm.IsOlder(j, x.ZoneVersion): // recompute the whole horizon with the newer data
+	case series.IsOlder(j, x.ZoneVersion): // recompute the whole horizon with the newer data
 		known, from = nil, j.WatermarkMs
 	case !isActive || h.GetEnded() || len(known) >= horizon:
 		return nil, nil
@@ -195,7 +197,7 @@ type missedRange struct {
 // policy's cutoff. It returns none if nothing after from was missed, because the state machine decides about stored times
 // itself.
 func (x *expansion) skipMissed(known []int64, from int64) (missedRange, error) {
-	until, keepFrom := fsm.PassOver(x.job, x.missedClockMS)
+	until, keepFrom := series.PassOver(x.job, x.missedClockMS)
 	if until <= from {
 		return missedRange{}, nil
 	}

@@ -3,7 +3,8 @@ package expand
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -181,10 +182,10 @@ func jitteredJobAwaitingExpansion(t *testing.T) *world {
 
 func TestARequestedExpansionDoesNotReadTheJobsHead(t *testing.T) {
 	w := jitteredJobAwaitingExpansion(t)
-	w.rows.Delete(fsm.JobKey(tenant, "j"))
+	w.rows.Delete(keys.Job(tenant, "j"))
 	w.apply()
 	w.settle()
-	if got := fsm.ReadJobWithPhase(w.read(), ref("j"), 7).Horizon.NextMs; len(got) != horizon {
+	if got := rows.ReadJobWithPhase(w.read(), ref("j"), 7).Horizon.NextMs; len(got) != horizon {
 		t.Errorf("the job has %d run times, want %d", len(got), horizon)
 	}
 }

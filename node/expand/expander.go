@@ -6,14 +6,15 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // Rows reads a shard's committed rows, for use by one goroutine. After an I/O error, reads find nothing and Err returns
 // the error.
 type Rows interface {
-	fsm.Reader
+	rows.Reader
 	Err() error
 }
 
@@ -21,7 +22,7 @@ type Rows interface {
 type Host interface {
 	// Propose submits a command to the shard's log and must not block. done is called exactly once: on the replica loop's
 	// goroutine, or on the caller's if the command is rejected immediately.
-	Propose(shard uint32, cmd *storagev1.Command, done func(fsm.Result, error))
+	Propose(shard uint32, cmd *storagev1.Command, done func(result.Result, error))
 	// Rows returns a reader of the shard's committed rows. It must reflect every entry that was reported to Applied.
 	Rows(shard uint32) Rows
 	// Now returns the disciplined clock in Unix milliseconds. It determines which occurrences were missed.
@@ -125,7 +126,7 @@ func (x *Expander) StepDown(id uint32) {
 }
 
 // Applied queues the jobs for which an applied entry requests an expansion. It is called on the replica loop's goroutine.
-func (x *Expander) Applied(id uint32, effects *fsm.Effects) {
+func (x *Expander) Applied(id uint32, effects *result.Effects) {
 	if len(effects.Expand) == 0 {
 		return
 	}

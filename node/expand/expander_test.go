@@ -11,7 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -35,12 +36,12 @@ func (h *host) MayFire() bool { return !h.held.Load() }
 
 func (h *host) Rows(shard uint32) Rows { return h.worlds[shard].read() }
 
-func (h *host) Propose(shard uint32, cmd *storagev1.Command, done func(fsm.Result, error)) {
+func (h *host) Propose(shard uint32, cmd *storagev1.Command, done func(result.Result, error)) {
 	time.AfterFunc(2*time.Millisecond, func() {
 		h.loop.Lock()
 		defer h.loop.Unlock()
 		if h.refuse {
-			done(fsm.Result{}, errLost)
+			done(result.Result{}, errLost)
 			return
 		}
 		if n := len(cmd.GetExpand().GetItems()); n > 0 {
@@ -51,13 +52,13 @@ func (h *host) Propose(shard uint32, cmd *storagev1.Command, done func(fsm.Resul
 }
 
 // apply puts a command through a shard's log, on the replica loop.
-func (h *host) apply(shard uint32, cmd *storagev1.Command) fsm.Result {
+func (h *host) apply(shard uint32, cmd *storagev1.Command) result.Result {
 	w := h.worlds[shard]
 	w.now = h.Now()
-	result := w.apply(cmd)[0]
-	h.x.Applied(shard, &fsm.Effects{Expand: w.asked})
+	res := w.apply(cmd)[0]
+	h.x.Applied(shard, &result.Effects{Expand: w.asked})
 	w.asked = nil
-	return result
+	return res
 }
 
 // inHost runs a test on a running expander, inside a synctest bubble: sleeping takes no time.
@@ -114,7 +115,7 @@ func (h *host) create(shard uint32, jobs int) {
 	for i := range jobs {
 		w.create(fmt.Sprint("j", i), minutely, func(item *storagev1.CreateJob) { item.CatchUp = storagev1.CatchUp_CATCH_UP_ALL })
 	}
-	h.x.Applied(shard, &fsm.Effects{Expand: w.asked})
+	h.x.Applied(shard, &result.Effects{Expand: w.asked})
 	w.asked = nil
 }
 
@@ -185,7 +186,7 @@ func BenchmarkExpansion(b *testing.B) {
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			w := newWorld(b, start)
-			refs := make([]fsm.JobRef, jobs)
+			refs := make([]keys.JobRef, jobs)
 			for i := range refs {
 				refs[i] = ref(fmt.Sprint("j", i))
 				w.create(refs[i].JobID, c.cron, nil)
@@ -201,7 +202,7 @@ func BenchmarkExpansion(b *testing.B) {
 			}
 		})
 	}
-	refs := make([]fsm.JobRef, jobs)
+	refs := make([]keys.JobRef, jobs)
 	for i := range refs {
 		refs[i] = ref(fmt.Sprint("j", i))
 	}

@@ -4,7 +4,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -47,7 +47,7 @@ func (x *expansion) handOver(fromMS int64) (carried []int64, err error) {
 // keepUntil is the nominal time up to which occurrences keep their stored times.
 func (x *expansion) keepUntil() int64 {
 	switch j := x.job; {
-	case !fsm.IsOlder(j, x.ZoneVersion): // The horizon is extended, not replaced.
+	case !series.IsOlder(j, x.ZoneVersion): // The horizon is extended, not replaced.
 		return j.Horizon.ToMs
 	case j.TimerMs == 0 && j.NextMs == 0: // Occurrences delayed by a pause follow the newer data.
 		return j.WatermarkMs

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cron"
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/base/tzdata"
+	"github.com/carillon-scheduler/carillon/cron/schedule"
+	"github.com/carillon-scheduler/carillon/cron/tzdata"
+	"github.com/carillon-scheduler/carillon/fsm/check"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 const testZone = "Test/Zone"
@@ -83,7 +83,7 @@ func (w *world) wantDailyRuns(what string, lines map[string]string, first time.T
 			}
 		}
 	}
-	fsm.Check(w.read(), func(v fsm.Violation) { w.t.Errorf("%s: %s", what, v) })
+	check.Shard(w.read(), func(v check.Violation) { w.t.Errorf("%s: %s", what, v) })
 }
 
 func shows(list []int64) (out []string) {

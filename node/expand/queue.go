@@ -3,7 +3,8 @@ package expand
 import (
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 )
 
 const (
@@ -24,7 +25,7 @@ type Queue struct {
 	paceMS int64
 	// known holds every job that is waiting, backing off or in flight. waiting holds the ready jobs in FIFO order. retries
 	// holds the rejected jobs, sorted by retry time.
-	known            map[fsm.JobRef]struct{}
+	known            map[keys.JobRef]struct{}
 	waiting, retries []job
 	// inFlight holds the jobs that Take has returned and whose outcome is not yet known.
 	inFlight []job
@@ -46,31 +47,31 @@ type Counters struct {
 
 // job is a queue entry. since is when it was added, tries counts its rejections, and at is the time of its next retry.
 type job struct {
-	ref       fsm.JobRef
+	ref       keys.JobRef
 	since, at int64
 	tries     int
-	// phaseMS is a guess for fsm.ReadJobWithPhase.
+	// phaseMS is a guess for rows.ReadJobWithPhase.
 	phaseMS int64
 }
 
 // NewQueue returns an empty queue whose batches are at least paceMS apart. It updates counts, which queues may share.
 func NewQueue(paceMS int64, counts *Counters) *Queue {
-	return &Queue{paceMS: paceMS, known: map[fsm.JobRef]struct{}{}, counts: counts}
+	return &Queue{paceMS: paceMS, known: map[keys.JobRef]struct{}{}, counts: counts}
 }
 
 // Add queues the jobs that are not already in the queue.
-func (q *Queue) Add(at int64, refs ...fsm.JobRef) {
+func (q *Queue) Add(at int64, refs ...keys.JobRef) {
 	for _, ref := range refs {
 		q.add(at, job{ref: ref})
 	}
 }
 
 // AddRequested is Add for the jobs that an applied entry requests. They are cheaper to read, because their phases are known.
-func (q *Queue) AddRequested(at int64, effects *fsm.Effects) {
+func (q *Queue) AddRequested(at int64, effects *result.Effects) {
 	q.add(at, appendRequested(nil, effects)...)
 }
 
-func appendRequested(jobs []job, effects *fsm.Effects) []job {
+func appendRequested(jobs []job, effects *result.Effects) []job {
 	for i, ref := range effects.Expand {
 		j := job{ref: ref}
 		if i < len(effects.ExpandPhasesMS) {
@@ -92,7 +93,7 @@ func (q *Queue) add(at int64, jobs ...job) {
 }
 
 // Waits reports whether a job is waiting, backing off or in flight.
-func (q *Queue) Waits(ref fsm.JobRef) bool {
+func (q *Queue) Waits(ref keys.JobRef) bool {
 	_, waits := q.known[ref]
 	return waits
 }
@@ -137,7 +138,7 @@ func (q *Queue) Evaluated(b *Batch) {
 
 // Applied records the results of a batch's items. An item that was out of date is evaluated again later from the job's
 // current row. The error names the first item that the state machine rejected as invalid.
-func (q *Queue) Applied(at int64, b *Batch, results []fsm.Item) (wrong error) {
+func (q *Queue) Applied(at int64, b *Batch, results []result.Item) (wrong error) {
 	q.inFlight = nil
 	for i, j := range b.itemJobs {
 		item := b.Items[i]
@@ -150,9 +151,9 @@ func (q *Queue) Applied(at int64, b *Batch, results []fsm.Item) (wrong error) {
 			if b.needsMore[j.ref] {
 				q.Add(at, j.ref)
 			}
-		case r.Code == fsm.Aborted:
+		case r.Code == result.Aborted:
 			q.retryLater(at, j)
-		case r.Code == fsm.NotFound, r.Code == fsm.FailedPrecondition:
+		case r.Code == result.NotFound, r.Code == result.FailedPrecondition:
 			delete(q.known, j.ref) // the job no longer fires or already has a better horizon
 		default:
 			q.counts.Failed++

@@ -4,13 +4,14 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // batchOf is a batch that has an item for each job.
 func batchOf(jobs []job) *Batch {
-	b := &Batch{itemJobs: jobs, needsMore: map[fsm.JobRef]bool{}}
+	b := &Batch{itemJobs: jobs, needsMore: map[keys.JobRef]bool{}}
 	for range jobs {
 		b.Items = append(b.Items, &storagev1.ExpandJob{})
 	}
@@ -34,7 +35,7 @@ func TestQueueTakesEachJobOnce(t *testing.T) {
 	}
 	b := batchOf(first)
 	q.Evaluated(b)
-	if err := q.Applied(12, b, make([]fsm.Item, maxBatch)); err != nil {
+	if err := q.Applied(12, b, make([]result.Item, maxBatch)); err != nil {
 		t.Fatal(err)
 	}
 	if again, at := q.Take(12); again != nil || at != 30 {
@@ -54,9 +55,9 @@ func TestQueueRetries(t *testing.T) {
 	b := batchOf(jobs)
 	b.needsMore[ref("more")] = true
 	q.Evaluated(b)
-	err := q.Applied(2, b, []fsm.Item{
-		{Refusal: &fsm.Refusal{Code: fsm.Aborted}}, {Refusal: &fsm.Refusal{Code: fsm.NotFound}}, {},
-		{Refusal: &fsm.Refusal{Code: fsm.InvalidArgument}}, {},
+	err := q.Applied(2, b, []result.Item{
+		{Refusal: &result.Refusal{Code: result.Aborted}}, {Refusal: &result.Refusal{Code: result.NotFound}}, {},
+		{Refusal: &result.Refusal{Code: result.InvalidArgument}}, {},
 	})
 	if err == nil || *counts != (Counters{Expanded: 2, Refused: 1, Failed: 1, WaitedMS: 2}) {
 		t.Fatalf("%v, %+v", err, counts)

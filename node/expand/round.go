@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 const (
@@ -103,7 +103,7 @@ func (x *Expander) proposeBatch(sh *ledShard) (again int64, err error) {
 	if cmd == nil {
 		return x.at(), nil
 	}
-	x.host.Propose(sh.id, cmd, func(result fsm.Result, err error) {
+	x.host.Propose(sh.id, cmd, func(result result.Result, err error) {
 		x.queueCompletion(sh, func(at int64) { x.applied(sh, b, &result, err, at) })
 	})
 	return 0, nil
@@ -119,7 +119,7 @@ func (x *Expander) queueCompletion(sh *ledShard, complete func(at int64)) {
 }
 
 // applied records the result of a batch's proposal.
-func (x *Expander) applied(sh *ledShard, b *Batch, result *fsm.Result, err error, at int64) {
+func (x *Expander) applied(sh *ledShard, b *Batch, result *result.Result, err error, at int64) {
 	if err != nil || result.Refusal != nil {
 		sh.queue.Lost(at, b)
 		return
@@ -144,7 +144,7 @@ func (x *Expander) stepZones(sh *ledShard) (again int64, err error) {
 	if cmd == nil {
 		return again, nil
 	}
-	x.host.Propose(sh.id, cmd, func(result fsm.Result, err error) {
+	x.host.Propose(sh.id, cmd, func(result result.Result, err error) {
 		x.queueCompletion(sh, func(at int64) {
 			if sh.zones.Told(at, err == nil && result.Refusal == nil) && sh.zones.from != "" {
 				x.log.Info("all cron jobs now use the newer time zone data",

@@ -6,9 +6,15 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cron"
+	"github.com/carillon-scheduler/carillon/cron/schedule"
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/schedule"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -29,7 +35,7 @@ type world struct {
 	queue  *Queue
 	counts Counters
 	// asked are the jobs that wanted an expansion.
-	asked []fsm.JobRef
+	asked []keys.JobRef
 	// before runs before a batch is applied.
 	before func()
 	// fired are the nominal instants by job, skipped its ranges; offset is the next event's.
@@ -49,7 +55,7 @@ func newWorld(t testing.TB, start string) *world {
 	w.machine = fsm.Open(1, w.rows)
 	w.queue = NewQueue(0, &w.counts)
 	w.apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "s"}})
-	w.apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.MaxLevel}})
+	w.apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: bound.MaxLevel}})
 	return w
 }
 
@@ -64,10 +70,10 @@ func instant(t testing.TB, text string) int64 {
 
 func (w *world) read() *store.Reader { return store.NewReader(w.engine, 1) }
 
-func (w *world) job(id string) *storagev1.Job { return fsm.ReadJob(w.read(), tenant, id) }
+func (w *world) job(id string) *storagev1.Job { return rows.ReadJob(w.read(), tenant, id) }
 
 // apply puts commands through the machine as one entry, which must not be refused.
-func (w *world) apply(cmds ...*storagev1.Command) []fsm.Result {
+func (w *world) apply(cmds ...*storagev1.Command) []result.Result {
 	w.t.Helper()
 	w.index++
 	results, effects := w.machine.Apply(w.rows, w.index, &storagev1.Entry{Term: 1, StampMs: w.now, Commands: cmds})
@@ -85,7 +91,7 @@ func (w *world) apply(cmds ...*storagev1.Command) []fsm.Result {
 	w.rows.Committed()
 	w.queue.AddRequested(w.now, &effects)
 	w.asked = append(w.asked, effects.Expand...)
-	fsm.Events(w.read(), w.offset, func(offset uint64, record *storagev1.EventRecord) bool {
+	query.Events(w.read(), w.offset, func(offset uint64, record *storagev1.EventRecord) bool {
 		w.offset = offset + 1
 		for _, ev := range record.Events {
 			switch ev.Type {
@@ -156,7 +162,7 @@ func (w *world) runTo(end string) {
 	for {
 		w.settle()
 		next := until + 1
-		fsm.ScanTimers(w.read(), 0, until+1, func(ref fsm.TimerRef) bool {
+		query.ScanTimers(w.read(), 0, until+1, func(ref rows.TimerRef) bool {
 			next = ref.AtMS
 			return false
 		})
@@ -210,7 +216,7 @@ func (w *world) check(id string, c *storagev1.Cron, from, to string) {
 	}
 	if w.checked < w.index {
 		w.checked = w.index
-		fsm.Check(w.read(), func(v fsm.Violation) { w.t.Errorf("%s", v) })
+		check.Shard(w.read(), func(v check.Violation) { w.t.Errorf("%s", v) })
 	}
 }
 
@@ -225,4 +231,4 @@ func (w *world) ranges(id string) string {
 	return text
 }
 
-func ref(id string) fsm.JobRef { return fsm.JobRef{Tenant: tenant, JobID: id} }
+func ref(id string) keys.JobRef { return keys.JobRef{Tenant: tenant, JobID: id} }

@@ -3,7 +3,10 @@ package expand
 import (
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -34,7 +37,7 @@ type Zones struct {
 	phase phase
 	// page holds the jobs that are being expanded, and tries counts the retries for them. cursor is the key at which the
 	// next page begins, or nil after the last page.
-	page   []fsm.JobRef
+	page   []keys.JobRef
 	tries  int
 	cursor []byte
 	nextAt int64
@@ -58,12 +61,12 @@ func NewZones(e *Evaluator) *Zones { return &Zones{version: e.ZoneVersion} }
 // Step does a bounded amount of work; at is the time on the queue's clock. If it returns a command, the caller must
 // propose it and report the outcome to Told. Otherwise againAt is when to call Step again, or 0 to wait until the queue
 // changes.
-func (z *Zones) Step(rows fsm.Reader, q *Queue, at int64) (cmd *storagev1.Command, againAt int64) {
+func (z *Zones) Step(r rows.Reader, q *Queue, at int64) (cmd *storagev1.Command, againAt int64) {
 	switch {
 	case z.nextAt > at:
 		return nil, z.nextAt
 	case z.phase == checking:
-		if z.from = fsm.ReadMeta(rows).ZoneVersion; z.from >= z.version {
+		if z.from = rows.ReadMeta(r).ZoneVersion; z.from >= z.version {
 			return nil, z.checkAt(at + zonesEvery)
 		}
 		z.phase = beginning
@@ -71,7 +74,7 @@ func (z *Zones) Step(rows fsm.Reader, q *Queue, at int64) (cmd *storagev1.Comman
 	case z.phase != scanning || slices.ContainsFunc(z.page, q.Waits):
 		return nil, 0
 	}
-	if z.page = z.older(rows); len(z.page) > 0 {
+	if z.page = z.older(r); len(z.page) > 0 {
 		if z.tries++; z.tries == zonesTries {
 			return nil, z.checkAt(at + zonesRetry)
 		}
@@ -82,7 +85,7 @@ func (z *Zones) Step(rows fsm.Reader, q *Queue, at int64) (cmd *storagev1.Comman
 		z.phase = ending
 		return z.command(true), 0
 	}
-	z.page, z.cursor = fsm.OlderHorizons(rows, z.version, z.cursor, zonesPage, zonesRows)
+	z.page, z.cursor = query.OlderHorizons(r, z.version, z.cursor, zonesPage, zonesRows)
 	z.tries, z.nextAt = 0, at+zonesPause
 	if z.cursor == nil {
 		z.nextAt = at
@@ -92,9 +95,9 @@ func (z *Zones) Step(rows fsm.Reader, q *Queue, at int64) (cmd *storagev1.Comman
 }
 
 // older returns the jobs of the page whose horizons are still outdated.
-func (z *Zones) older(rows fsm.Reader) []fsm.JobRef {
-	return slices.DeleteFunc(z.page, func(ref fsm.JobRef) bool {
-		return !fsm.IsOlder(fsm.ReadJob(rows, ref.Tenant, ref.JobID), z.version)
+func (z *Zones) older(r rows.Reader) []keys.JobRef {
+	return slices.DeleteFunc(z.page, func(ref keys.JobRef) bool {
+		return !series.IsOlder(rows.ReadJob(r, ref.Tenant, ref.JobID), z.version)
 	})
 }
 
@@ -109,7 +112,7 @@ func (z *Zones) Told(at int64, ok bool) (ended bool) {
 	case !ok:
 		z.checkAt(at + zonesRetry)
 	case z.phase == beginning:
-		z.phase, z.page, z.cursor = scanning, nil, fsm.FirstJob()
+		z.phase, z.page, z.cursor = scanning, nil, keys.FirstJob()
 	case z.phase == ending:
 		z.checkAt(at + zonesEvery)
 		return true

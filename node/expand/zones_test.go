@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -53,7 +55,7 @@ func (w *world) walk(z *Zones) (commands int) {
 	return 0
 }
 
-func (w *world) meta() *storagev1.Meta { return fsm.ReadMeta(w.read()) }
+func (w *world) meta() *storagev1.Meta { return rows.ReadMeta(w.read()) }
 
 var daily = &storagev1.Cron{Lines: []string{"0 9 * * *"}}
 
@@ -90,7 +92,7 @@ func TestNewerZoneData(t *testing.T) {
 	}
 	var changed []string
 	for cursor := []byte(nil); ; {
-		page, next := fsm.ZoneChanges(w.read(), tenant, cursor, 500, 700)
+		page, next := query.ZoneChanges(w.read(), tenant, cursor, 500, 700)
 		for _, v := range page {
 			changed = append(changed, v.JobID)
 		}
@@ -121,7 +123,7 @@ func TestNewerZoneData(t *testing.T) {
 	if n := w.walk(NewZones(&w.eval)); n != 2 || w.meta().ZoneVersion != "2026b" {
 		t.Fatalf("%d commands, %v", n, w.meta())
 	}
-	fsm.Check(w.read(), func(v fsm.Violation) { t.Errorf("%s", v) })
+	check.Shard(w.read(), func(v check.Violation) { t.Errorf("%s", v) })
 }
 
 // An older horizon that comes in while the walk is under way has its end refused, and it begins again later.

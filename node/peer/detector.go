@@ -5,8 +5,6 @@ import (
 	"maps"
 	"slices"
 	"time"
-
-	"github.com/carillon-scheduler/carillon/internal/server/slowness"
 )
 
 // detector is the failure detector. It suspects a peer when no heartbeat has arrived from it for heartbeatTimeout, when
@@ -140,9 +138,9 @@ func (p *peerState) suspectReason(now, countFrom time.Time, ownDelay time.Durati
 		return fmt.Sprintf("no heartbeat for %s", gap.Round(time.Millisecond))
 	case p.echoAge >= timeout && (p.suspect || now.Sub(countFrom) > p.echoAge): // otherwise this process was the one that paused
 		return fmt.Sprintf("peer has received no heartbeat from this node for %s", p.echoAge.Round(time.Millisecond))
-	case p.loopAge > maxStall && slowness.MuchSlower(p.loopAge, ownDelay):
+	case p.loopAge > maxStall && MuchSlower(p.loopAge, ownDelay):
 		return fmt.Sprintf("peer's replica loop has been stalled for %s", p.loopAge.Round(time.Millisecond))
-	case p.syncAge > maxStall && slowness.MuchSlower(p.syncAge, ownDelay):
+	case p.syncAge > maxStall && MuchSlower(p.syncAge, ownDelay):
 		return fmt.Sprintf("peer's disk has been stalled for %s", p.syncAge.Round(time.Millisecond))
 	}
 	return ""

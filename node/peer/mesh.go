@@ -10,8 +10,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/carillon-scheduler/carillon/internal/server/mesh"
 )
 
 // Mesh makes a node's connections to the other nodes. If the link to one of them is cut, it connects through nodes that still
@@ -31,7 +29,7 @@ type Mesh struct {
 	tunnels atomic.Int64
 
 	mu    sync.Mutex
-	table mesh.Table
+	table PathTable
 	// destinations has an entry for every address that was dialed recently or has a connection.
 	destinations map[string]*destination
 }
@@ -97,7 +95,7 @@ func (m *Mesh) Relays(addr string) []string {
 }
 
 func (m *Mesh) scale(addr string, timeout time.Duration) time.Duration {
-	return mesh.Path(m.Relays(addr)).Scale(timeout)
+	return Path(m.Relays(addr)).Scale(timeout)
 }
 
 func (m *Mesh) pool(open func() *http.Transport) http.RoundTripper {
@@ -128,7 +126,7 @@ func (m *Mesh) connect(ctx context.Context, addr string, life lifetime) (net.Con
 }
 
 // register returns a connection that is yet to be opened, and the path for it.
-func (m *Mesh) register(addr string, life lifetime) (*meshConn, mesh.Path) {
+func (m *Mesh) register(addr string, life lifetime) (*meshConn, Path) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	d := m.destinations[addr]
@@ -184,7 +182,7 @@ func (m *Mesh) Run(ctx context.Context) error {
 		var tick <-chan time.Time
 		wake := m.wake
 		if busy {
-			tick, wake = time.After(mesh.TickInterval), nil
+			tick, wake = time.After(pathTickInterval), nil
 		}
 		select {
 		case <-ctx.Done():
@@ -196,8 +194,8 @@ func (m *Mesh) Run(ctx context.Context) error {
 }
 
 // probe completes a TLS handshake on a path. That proves both directions even through a TCP proxy.
-func (m *Mesh) probe(ctx context.Context, p mesh.Probe) error {
-	ctx, cancel := context.WithTimeout(ctx, p.Path.Scale(mesh.ProbeTimeout))
+func (m *Mesh) probe(ctx context.Context, p pathProbe) error {
+	ctx, cancel := context.WithTimeout(ctx, p.Path.Scale(PathProbeTimeout))
 	defer cancel()
 	conn, err := m.dialPath(ctx, p.Path, p.Addr)
 	if err != nil {
@@ -209,14 +207,14 @@ func (m *Mesh) probe(ctx context.Context, p mesh.Probe) error {
 }
 
 // record passes the result of a probe to the table, and ends the connections that it makes obsolete.
-func (m *Mesh) record(p mesh.Probe, ok bool) {
+func (m *Mesh) record(p pathProbe, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	change, cause := m.table.Probed(p, ok), errRerouted
 	switch {
-	case change == mesh.Unchanged:
+	case change == PathUnchanged:
 		return
-	case change == mesh.Lost:
+	case change == PathLost:
 		// After an outage a new connection works at once, whereas an old one waits for the kernel's retransmission backoff.
 		cause = errLost
 	case len(p.Path) > 0:
@@ -226,7 +224,7 @@ func (m *Mesh) record(p mesh.Probe, ok bool) {
 		m.heals.Add(1)
 	}
 	for c := range m.destinations[p.Addr].conns {
-		if change == mesh.Rerouted || c.life == permanent {
+		if change == PathRerouted || c.life == permanent {
 			c.end(cause)
 		}
 	}

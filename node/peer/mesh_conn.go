@@ -5,8 +5,6 @@ import (
 	"net"
 	"sync/atomic"
 	"time"
-
-	"github.com/carillon-scheduler/carillon/internal/server/mesh"
 )
 
 // meshConn is an outgoing connection that its Mesh can end, even while it is being dialed.
@@ -29,11 +27,11 @@ func newMeshConn(m *Mesh, addr string, life lifetime) *meshConn {
 	return c
 }
 
-func (c *meshConn) open(ctx context.Context, path mesh.Path) (err error) {
+func (c *meshConn) open(ctx context.Context, path Path) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, path.Scale(callTimeout))
 	defer cancel()
 	defer context.AfterFunc(c.alive, cancel)()
-	c.silence = time.AfterFunc(path.Scale(mesh.SilenceLimit), func() { c.mesh.doubt(c.addr) })
+	c.silence = time.AfterFunc(path.Scale(SilenceLimit), func() { c.mesh.doubt(c.addr) })
 	if c.Conn, err = c.mesh.dialPath(ctx, path, c.addr); err != nil {
 		c.silence.Stop()
 		c.mesh.unregister(c)

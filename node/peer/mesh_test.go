@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/server/mesh"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 )
 
@@ -125,7 +124,7 @@ func TestARelayRefuses(t *testing.T) {
 	a, b, relay := startMeshNode(t, "a"), startMeshNode(t, "b"), startMeshNode(t, "relay")
 	expect := func(m *Mesh, refusal string) {
 		t.Helper()
-		if _, err := m.dialPath(t.Context(), mesh.Path{relay.addr}, b.addr); err == nil || !strings.Contains(err.Error(), refusal) {
+		if _, err := m.dialPath(t.Context(), Path{relay.addr}, b.addr); err == nil || !strings.Contains(err.Error(), refusal) {
 			t.Errorf("got %v, want %q", err, refusal)
 		}
 	}
@@ -137,7 +136,7 @@ func TestARelayRefuses(t *testing.T) {
 	relay = startMeshNode(t, "busy")
 	relay.echoFrom(t, b)
 	relay.tunnels.Store(maxTunnels - 1)
-	last, err := a.dialPath(t.Context(), mesh.Path{relay.addr}, b.addr)
+	last, err := a.dialPath(t.Context(), Path{relay.addr}, b.addr)
 	if err != nil {
 		t.Fatal(err)
 	}

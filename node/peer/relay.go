@@ -11,8 +11,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/carillon-scheduler/carillon/internal/server/mesh"
 )
 
 // On a ProtoRelay connection the dialer sends an address. The relay connects to it, and responds with an error message that is empty
@@ -20,7 +18,7 @@ import (
 // the TLS session between the two ends, which it cannot read.
 
 // dialPath connects to addr through the relays of path.
-func (m *Mesh) dialPath(ctx context.Context, path mesh.Path, addr string) (net.Conn, error) {
+func (m *Mesh) dialPath(ctx context.Context, path Path, addr string) (net.Conn, error) {
 	hops := append(slices.Clone(path), addr)
 	socket, err := m.dialTCP(ctx, hops[0])
 	if err != nil || len(path) == 0 {

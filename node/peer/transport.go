@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/server/mesh"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
@@ -290,7 +289,7 @@ func (t *Transport) check() (healthy bool) {
 	events := t.detector.check(now)
 	healthy = t.detector.allHealthy(now)
 	for _, l := range t.links {
-		if now.Sub(latest(l.connected, l.ackArrived)) > mesh.SilenceLimit {
+		if now.Sub(latest(l.connected, l.ackArrived)) > SilenceLimit {
 			t.cfg.TLS.network.doubt(l.addr)
 		}
 	}

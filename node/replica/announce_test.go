@@ -5,8 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -86,7 +86,7 @@ func TestALeaderSyncsOnceIfItsFollowersAreFaster(t *testing.T) {
 	c := newTrio(t, 0)
 	leader, isDone := c.cores[0], false
 	before := leader.Counters().Syncs
-	leader.Propose(shard.Command{Shard: 1, Command: createDueJob("a"), Done: func(_ fsm.Result, err error) { isDone = err == nil }})
+	leader.Propose(shard.Command{Shard: 1, Command: createDueJob("a"), Done: func(_ result.Result, err error) { isDone = err == nil }})
 	slow, err := leader.Turn(c.stamp)
 	if err != nil {
 		t.Fatal(err)

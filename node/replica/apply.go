@@ -3,13 +3,13 @@ package replica
 import (
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // applier decides when and where committed entries are applied, and reports their results.
@@ -43,7 +43,7 @@ func (ap *applier) applyWaiting(r *replica, w *write) error {
 	return nil
 }
 
-func (ap *applier) newApply(r *replica, state fsm.State) Apply {
+func (ap *applier) newApply(r *replica, state rows.State) Apply {
 	return Apply{
 		replica: r, engine: ap.engine, faults: &ap.cfg.Faults, state: state, entries: r.backlog.entries,
 		mine: r.inflight, isLeader: r.leads(), tally: r.tally, applied: r.applied,

@@ -9,16 +9,18 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
-
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // blockingMachine applies the request "block" only once the channel is closed.
 type blockingMachine chan struct{}
 
-func (m blockingMachine) Apply(s fsm.State, index uint64, e *storagev1.Entry) ([]fsm.Result, fsm.Effects) {
+func (m blockingMachine) Apply(s rows.State, index uint64, e *storagev1.Entry) ([]result.Result, result.Effects) {
 	if e.Commands[0].RequestId == "block" {
 		<-m
 	}
@@ -31,9 +33,9 @@ func duringApply(t *testing.T, fn func(*testing.T, *hostRig)) {
 	synctest.Test(t, func(t *testing.T) {
 		machine, outcome := make(blockingMachine), make(chan error, 1)
 		rig := startHost(t, 2, func(cfg *HostConfig) {
-			cfg.HandOffWrites, cfg.OpenMachine = 1, func(uint32, fsm.Reader) Machine { return machine }
+			cfg.HandOffWrites, cfg.OpenMachine = 1, func(uint32, rows.Reader) Machine { return machine }
 		})
-		rig.host.Propose(1, request("block"), func(_ fsm.Result, err error) { outcome <- err })
+		rig.host.Propose(1, request("block"), func(_ result.Result, err error) { outcome <- err })
 		synctest.Wait()
 		fn(t, rig)
 		synctest.Wait()
@@ -77,7 +79,7 @@ func TestAStoreWithAnOverdueApplyIsNotAlive(t *testing.T) {
 
 // runJobs creates, leases and completes a batch of jobs.
 func runJobs(t testing.TB, h *Host, shard uint32, batch, jobs int) {
-	do := func(cmd *storagev1.Command) fsm.Result {
+	do := func(cmd *storagev1.Command) result.Result {
 		result, err := h.Do(t.Context(), shard, cmd)
 		if err != nil || result.Refusal != nil {
 			t.Errorf("shard %d: %v, %+v", shard, err, result.Refusal)
@@ -92,9 +94,9 @@ func runJobs(t testing.TB, h *Host, shard uint32, batch, jobs int) {
 	}
 	do(&storagev1.Command{CreateJobs: create})
 	demand := []*storagev1.Demand{{ClaimId: fmt.Sprint(batch), Worker: "w", Queues: []string{"q"}, Max: uint32(jobs)}}
-	for _, e := range do(&storagev1.Command{Advance: &storagev1.Advance{Limit: fsm.MaxBatch, Demand: demand}}).Leases {
+	for _, e := range do(&storagev1.Command{Advance: &storagev1.Advance{Limit: bound.MaxBatch, Demand: demand}}).Leases {
 		complete.Items = append(complete.Items, &storagev1.Completion{
-			ExecutionId: fsm.IdentityOf(e).String(), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED, Worker: "w",
+			ExecutionId: keys.IdentityOf(e).String(), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED, Worker: "w",
 		})
 	}
 	do(&storagev1.Command{Completions: complete})

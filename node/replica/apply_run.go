@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // Apply is the work of applying the start of one shard's backlog. One that is listed in Turn.Applies owns the shard's state machine
@@ -20,7 +23,7 @@ type Apply struct {
 	engine  store.Engine
 	faults  *Faults
 	// state is the replica's recorder, which is mirrored during a split.
-	state   fsm.State
+	state   rows.State
 	entries []*raftpb.Entry
 	// mine is the entry that this leader has in flight, if any.
 	mine *inflightEntry
@@ -49,8 +52,8 @@ type Apply struct {
 // entryOutcome is what a leader reports about an applied entry.
 type entryOutcome struct {
 	entry   *raftpb.Entry
-	results []fsm.Result
-	effects *fsm.Effects
+	results []result.Result
+	effects *result.Effects
 }
 
 // Run applies the entries and commits their rows, the applied index and the hash chain in one batch. The batch needs no sync,
@@ -134,9 +137,9 @@ func (a *Apply) applyEntry(e *raftpb.Entry) error {
 // namedTimers returns the range and the number of the timer keys in an entry's commands.
 func namedTimers(e *storagev1.Entry) (first, last []byte, n int) {
 	for _, cmd := range e.Commands {
-		for _, keys := range [...][][]byte{cmd.GetClaim().GetPicks(), cmd.GetAdvance().GetTimers()} {
-			for _, key := range keys {
-				if len(key) == 0 || key[0] != fsm.KindTimer {
+		for _, rowKeys := range [...][][]byte{cmd.GetClaim().GetPicks(), cmd.GetAdvance().GetTimers()} {
+			for _, key := range rowKeys {
+				if len(key) == 0 || key[0] != keys.KindTimer {
 					continue
 				}
 				if n++; n == 1 || bytes.Compare(key, first) < 0 {
@@ -154,24 +157,24 @@ func namedTimers(e *storagev1.Entry) (first, last []byte, n int) {
 // guard runs state machine code and converts to an error the failures that are not programming errors: rows that
 // cannot be read, are corrupt, or were written by a newer binary. A read error takes precedence over a panic, because
 // nothing that a machine computes after a failed read is meaningful.
-func guard(rows *store.Shard, fn func()) (err error) {
+func guard(state *store.Shard, fn func()) (err error) {
 	defer func() {
 		p := recover()
-		if ioErr := rows.Err(); ioErr != nil {
+		if ioErr := state.Err(); ioErr != nil {
 			err = ioErr
 			return
 		}
 		switch p := p.(type) {
 		case nil:
-		case fsm.CorruptRow:
+		case keys.CorruptRow:
 			err = p
-		case fsm.UnsupportedLevel:
+		case rows.UnsupportedLevel:
 			err = p
 		default:
 			panic(p)
 		}
 	}()
-	rows.Together(fn)
+	state.Together(fn)
 	return nil
 }
 

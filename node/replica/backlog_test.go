@@ -5,12 +5,13 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // backlogRig plays the leader of a follower whose Applies run only when the test says so.
@@ -153,11 +154,11 @@ func TestAFollowerAcknowledgesDuringAnApplyUpToALimit(t *testing.T) {
 // heavyMachine writes half of maxApplyWrites for each entry.
 type heavyMachine struct{}
 
-func (heavyMachine) Apply(s fsm.State, _ uint64, e *storagev1.Entry) ([]fsm.Result, fsm.Effects) {
+func (heavyMachine) Apply(s rows.State, _ uint64, e *storagev1.Entry) ([]result.Result, result.Effects) {
 	for range maxApplyWrites / 2 {
 		s.Set([]byte{ledgerMeta}, nil)
 	}
-	return make([]fsm.Result, len(e.Commands)), fsm.Effects{}
+	return make([]result.Result, len(e.Commands)), result.Effects{}
 }
 
 func TestShortEntriesThatWriteMuchAreAppliedInBoundedBatches(t *testing.T) {

@@ -11,12 +11,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/store"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 const benchShards = 64
@@ -76,7 +77,7 @@ func BenchmarkHost(b *testing.B) {
 			for i := range b.N {
 				slots <- struct{}{}
 				wg.Add(1)
-				h.Propose(uint32(i%benchShards)+1, request(fmt.Sprintf("%012d%s", i, pad)), func(_ fsm.Result, err error) {
+				h.Propose(uint32(i%benchShards)+1, request(fmt.Sprintf("%012d%s", i, pad)), func(_ result.Result, err error) {
 					if err != nil {
 						b.Error(err)
 					}
@@ -103,7 +104,7 @@ func BenchmarkParallelApply(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			var inTurns atomic.Int64
 			cfg := testConfig("a")
-			cfg.OpenMachine, cfg.HandOffWrites, cfg.Cache = openFSM, handOffWrites, store.NewCache(32<<20, fsm.CachedKinds...)
+			cfg.OpenMachine, cfg.HandOffWrites, cfg.Cache = openFSM, handOffWrites, store.NewCache(32<<20, rows.CachedKinds...)
 			cfg.Hooks.Turn = func(took time.Duration) { inTurns.Add(int64(took)) }
 			h := benchHost(b, shards, cfg)
 			used, total := cpu(b), float64(b.N*shards*jobs)
@@ -153,7 +154,7 @@ func BenchmarkTurn(b *testing.B) {
 	for core.HasWork() {
 		turn()
 	}
-	done := func(fsm.Result, error) {}
+	done := func(result.Result, error) {}
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
 		cmd := request(fmt.Sprint(i))
@@ -168,17 +169,17 @@ func BenchmarkTurn(b *testing.B) {
 // writer is a state machine that writes a row per request and one per entry, and reads nothing.
 type writer struct{}
 
-func (writer) Apply(s fsm.State, _ uint64, e *storagev1.Entry) ([]fsm.Result, fsm.Effects) {
+func (writer) Apply(s rows.State, _ uint64, e *storagev1.Entry) ([]result.Result, result.Effects) {
 	for _, cmd := range e.Commands {
 		s.Set(append([]byte{ledgerCount}, cmd.RequestId...), []byte(cmd.RequestId))
 	}
 	s.Set([]byte{ledgerMeta}, pair(e.Term, 0))
-	return make([]fsm.Result, len(e.Commands)), fsm.Effects{}
+	return make([]result.Result, len(e.Commands)), result.Effects{}
 }
 
 func benchConfig() Config {
 	cfg := testConfig("a")
-	cfg.OpenMachine = func(uint32, fsm.Reader) Machine { return writer{} }
+	cfg.OpenMachine = func(uint32, rows.Reader) Machine { return writer{} }
 	return cfg
 }
 

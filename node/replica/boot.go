@@ -5,9 +5,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // groupStart is the position after which a new group's log begins. It is not zero, so that no replica can mistake an
@@ -51,7 +52,7 @@ func Bootstrap(engine store.Engine, seeds []Seed) error {
 		if !slices.Contains(s.Voters, s.ID) || s.ID == 0 {
 			return fmt.Errorf("bootstrap shard %d: replica %d is not among voters %v", s.Shard, s.ID, s.Voters)
 		}
-		_, exists, err := engine.Get(rowKey(s.Shard, fsm.KindConfState))
+		_, exists, err := engine.Get(rowKey(s.Shard, keys.KindConfState))
 		if err != nil {
 			return fmt.Errorf("bootstrap shard %d: %w", s.Shard, err)
 		}
@@ -77,10 +78,10 @@ func (s Seed) write(b store.Batch) {
 
 // writeNewReplica writes the raft state of a replica that has never voted, and whose empty log begins after start.
 func writeNewReplica(b store.Batch, shard uint32, self identity, start position, term uint64) {
-	b.Set(rowKey(shard, fsm.KindConfState), encodeIdentity(self))
-	b.Set(rowKey(shard, fsm.KindHardState), encodeHardState(hardState{term: term}))
-	b.Set(rowKey(shard, fsm.KindApplied), encodeApplied(appliedState{position: start}))
-	b.Set(rowKey(shard, fsm.KindTruncated), encodePosition(start))
+	b.Set(rowKey(shard, keys.KindConfState), encodeIdentity(self))
+	b.Set(rowKey(shard, keys.KindHardState), encodeHardState(hardState{term: term}))
+	b.Set(rowKey(shard, keys.KindApplied), encodeApplied(appliedState{position: start}))
+	b.Set(rowKey(shard, keys.KindTruncated), encodePosition(start))
 }
 
 // Load reads a shard's replica; ok is false if this store has none, or only the remains of a removed one. An error names the row that is
@@ -96,13 +97,13 @@ func Load(source store.Source, shard uint32) (s ReplicaState, ok bool, err error
 		return ReplicaState{}, false, err
 	}
 	s = ReplicaState{Shard: shard, ID: self.id, conf: self.conf, gen: self.gen, Stores: self.stores}
-	if s.hard, err = loadRow(source, shard, fsm.KindHardState, decodeHardState); err != nil {
+	if s.hard, err = loadRow(source, shard, keys.KindHardState, decodeHardState); err != nil {
 		return ReplicaState{}, false, fmt.Errorf("hard state: %w", err)
 	}
-	if s.applied, err = loadRow(source, shard, fsm.KindApplied, decodeApplied); err != nil {
+	if s.applied, err = loadRow(source, shard, keys.KindApplied, decodeApplied); err != nil {
 		return ReplicaState{}, false, fmt.Errorf("applied index: %w", err)
 	}
-	truncated, err := loadRow(source, shard, fsm.KindTruncated, decodePosition)
+	truncated, err := loadRow(source, shard, keys.KindTruncated, decodePosition)
 	if err != nil {
 		return ReplicaState{}, false, fmt.Errorf("truncated index: %w", err)
 	}
@@ -122,7 +123,7 @@ func Load(source store.Source, shard uint32) (s ReplicaState, ok bool, err error
 
 // loadIdentity reads the identity of a shard's replica. isRemoved is set if its tombstone has been written, but its rows remain.
 func loadIdentity(source store.Source, shard uint32) (self identity, exists, isRemoved bool, err error) {
-	row, exists, err := source.Get(rowKey(shard, fsm.KindConfState))
+	row, exists, err := source.Get(rowKey(shard, keys.KindConfState))
 	if err != nil || !exists {
 		return self, false, false, err
 	}

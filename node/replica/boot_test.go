@@ -4,9 +4,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 func TestBootstrapWritesAGroupsFirstState(t *testing.T) {
@@ -47,18 +48,18 @@ func TestLoadRefusesContradictions(t *testing.T) {
 		return encodeApplied(appliedState{position: position{index: index, term: term}})
 	}
 	for want, writes := range map[string][]func(store.Batch){
-		"hard state: row is missing":          {func(b store.Batch) { b.Delete(rowKey(1, fsm.KindHardState)) }},
-		"applied index: row is missing":       {func(b store.Batch) { b.Delete(rowKey(1, fsm.KindApplied)) }},
-		"truncated index: row is truncated":   {set(fsm.KindTruncated, []byte{1})},
-		"configuration: row has version 9":    {set(fsm.KindConfState, []byte{9})},
+		"hard state: row is missing":          {func(b store.Batch) { b.Delete(rowKey(1, keys.KindHardState)) }},
+		"applied index: row is missing":       {func(b store.Batch) { b.Delete(rowKey(1, keys.KindApplied)) }},
+		"truncated index: row is truncated":   {set(keys.KindTruncated, []byte{1})},
+		"configuration: row has version 9":    {set(keys.KindConfState, []byte{9})},
 		"log: row 11 is missing":              {logRow(12, 5)},
 		"row 12 has term 5, the one before 6": {logRow(11, 6), logRow(12, 5)},
 		"log: row 11: row is truncated":       {func(b store.Batch) { b.Set(logKey(1, 11), []byte{1}) }},
-		"applied index is 12, but the log":    {set(fsm.KindApplied, applied(12, 5))},
-		"applied index 10 has term 7":         {set(fsm.KindApplied, applied(10, 7))},
+		"applied index is 12, but the log":    {set(keys.KindApplied, applied(12, 5))},
+		"applied index 10 has term 7":         {set(keys.KindApplied, applied(10, 7))},
 		"hard state has term 5, the last log": {logRow(11, 6)},
-		"hard state has commit index 11, but": {set(fsm.KindHardState, encodeHardState(hardState{term: 5, commit: 11}))},
-		"log is truncated at 20, above":       {set(fsm.KindTruncated, encodePosition(position{20, 5}))},
+		"hard state has commit index 11, but": {set(keys.KindHardState, encodeHardState(hardState{term: 5, commit: 11}))},
+		"log is truncated at 20, above":       {set(keys.KindTruncated, encodePosition(position{20, 5}))},
 	} {
 		engine := store.OpenMemory()
 		if err := Bootstrap(engine, []Seed{{Shard: 1, ID: 1, Voters: []uint64{1}}}); err != nil {

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -78,7 +78,7 @@ func BenchmarkReplicate(b *testing.B) {
 				for shardID := uint32(1); shardID <= 16; shardID++ {
 					for range size {
 						n++
-						cores[shardID%3].Propose(shard.Command{Shard: shardID, Command: request(pad), Done: func(_ fsm.Result, err error) {
+						cores[shardID%3].Propose(shard.Command{Shard: shardID, Command: request(pad), Done: func(_ result.Result, err error) {
 							if err == nil {
 								done++
 							}

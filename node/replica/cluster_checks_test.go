@@ -5,10 +5,11 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
 	"github.com/cespare/xxhash/v2"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // checks verifies the invariants of a simulated cluster after each step. Their numbers are those of
@@ -99,7 +100,7 @@ func (k *checks) changed(c *cluster, e Event) {
 		if m := c.member(owner); m != nil {
 			engine = m.engine
 		}
-		row, _, err := engine.Crash(0).Get(rowKey(e.Shard, fsm.KindConfState))
+		row, _, err := engine.Crash(0).Get(rowKey(e.Shard, keys.KindConfState))
 		if err != nil {
 			c.fail("read configuration: %w", err)
 			return
@@ -266,7 +267,7 @@ func holds(c *cluster, image *store.Memory, shard uint32, request string) bool {
 func sumRows(engine store.Engine, shard uint32) uint64 {
 	var h xxhash.Digest
 	h.Reset()
-	store.NewReader(engine, shard).Scan([]byte{fsm.KindTruncated + 1}, nil, func(key, value []byte) bool {
+	store.NewReader(engine, shard).Scan([]byte{keys.KindTruncated + 1}, nil, func(key, value []byte) bool {
 		_, _ = h.Write(key)
 		_, _ = h.Write(value)
 		return true

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -205,7 +205,7 @@ func (c *cluster) member(name string) *member {
 func (c *cluster) propose(m *member, shardID uint32) {
 	c.next++
 	id := fmt.Sprintf("request-%06d", c.next)
-	m.core.Propose(shard.Command{Shard: shardID, Command: request(id), Done: func(r fsm.Result, err error) {
+	m.core.Propose(shard.Command{Shard: shardID, Command: request(id), Done: func(r result.Result, err error) {
 		if err != nil || r.Refusal != nil {
 			return
 		}

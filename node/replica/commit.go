@@ -3,7 +3,7 @@ package replica
 import (
 	"errors"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -39,7 +39,7 @@ func (w *write) setApplied(shard uint32, applied appliedState) {
 	if w.faults.AppliedIndexApart {
 		b = w.apart
 	}
-	b.Set(rowKey(shard, fsm.KindApplied), encodeApplied(applied))
+	b.Set(rowKey(shard, keys.KindApplied), encodeApplied(applied))
 }
 
 // flush adds a shard's uncommitted rows.
@@ -73,7 +73,7 @@ func (c *Core) commit(w *write) (wait func() error, err error) {
 		default:
 			return nil, nil
 		}
-		w.batch.Set(rowKey(r.shard, fsm.KindHardState), encodeHardState(r.hard))
+		w.batch.Set(rowKey(r.shard, keys.KindHardState), encodeHardState(r.hard))
 	}
 	c.batch = nil
 	if wait, err = w.commit(c.engine, sync); err != nil {
@@ -98,7 +98,7 @@ type divertingBatch struct {
 }
 
 func (b divertingBatch) Set(key, value []byte) {
-	if key[kindAt] == fsm.KindIdempotency {
+	if key[kindAt] == keys.KindIdempotency {
 		b.apart.Set(key, value)
 		return
 	}

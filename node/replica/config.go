@@ -6,10 +6,10 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
-
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // Limits that do not depend on the machine.
@@ -68,7 +68,7 @@ type Config struct {
 	// Store is this store's name, as used in LeaderStart commands, frames and leader hints.
 	Store string
 	// OpenMachine creates a shard's state machine from its rows.
-	OpenMachine func(shard uint32, rows fsm.Reader) Machine
+	OpenMachine func(shard uint32, rows rows.Reader) Machine
 	Logger      *slog.Logger
 	// Cache holds recently written and explicitly retained rows of all shards. If nil, nothing is cached.
 	Cache *store.Cache
@@ -123,7 +123,7 @@ type Config struct {
 // also has the Meta method of fsm.Machine. The Machines of different shards may run concurrently.
 type Machine interface {
 	// Apply applies the entry at index and returns one result per command. It must be a function of state and entry.
-	Apply(s fsm.State, index uint64, e *storagev1.Entry) ([]fsm.Result, fsm.Effects)
+	Apply(s rows.State, index uint64, e *storagev1.Entry) ([]result.Result, result.Effects)
 }
 
 // Hooks receive measurements as they are taken. Turn and Entry are called on the goroutine that runs the turns, and
@@ -159,7 +159,7 @@ type Faults struct {
 	SplitSkipsDeletes bool
 	// SplitKeepsStaleCopy keeps a split's copy when a snapshot replaces the parent's rows.
 	SplitKeepsStaleCopy bool
-	// FirstLevel replaces fsm.BaseLevel in the first entry of a leadership, unless it is 0.
+	// FirstLevel replaces bound.BaseLevel in the first entry of a leadership, unless it is 0.
 	FirstLevel uint32
 	// SealedParentReads lets Core.ReadIndex succeed on a sealed shard.
 	SealedParentReads bool

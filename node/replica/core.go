@@ -6,10 +6,11 @@ import (
 	"math"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // Core holds the replicas of one store as a deterministic state machine. Its methods record inputs, and Turn processes
@@ -306,7 +307,7 @@ func (c *Core) drive(r *replica, w *write) error {
 		r.identityDirty = false
 		// This bypasses the recorder: the row holds the replica's own id, and the hash chain must be equal on all
 		// replicas.
-		w.batch.Set(rowKey(r.shard, fsm.KindConfState), encodeIdentity(r.identity))
+		w.batch.Set(rowKey(r.shard, keys.KindConfState), encodeIdentity(r.identity))
 	}
 	if r.appliedDirty {
 		r.appliedDirty = false

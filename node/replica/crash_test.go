@@ -6,11 +6,12 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
-	"github.com/carillon-scheduler/carillon/store"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 const simShards = 3
@@ -93,7 +94,7 @@ func (l *life) restart(left disk) error {
 func (l *life) propose(shardID uint32, relaxed bool) {
 	l.next++
 	id := fmt.Sprintf("%d-%d", l.crashes, l.next)
-	l.core.Propose(shard.Command{Shard: shardID, Command: request(id), Relaxed: relaxed, Done: func(r fsm.Result, err error) {
+	l.core.Propose(shard.Command{Shard: shardID, Command: request(id), Relaxed: relaxed, Done: func(r result.Result, err error) {
 		if err == nil && r.Refusal == nil && !relaxed {
 			l.acked[id] = shardID
 		}

@@ -3,7 +3,7 @@ package replica
 import (
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -38,7 +38,7 @@ func readLogTail(source store.Source, shard uint32) (position, error) {
 	if _, exists, isRemoved, err := loadIdentity(source, shard); err != nil || !exists || isRemoved {
 		return position{}, err
 	}
-	applied, err := loadRow(source, shard, fsm.KindApplied, decodeApplied)
+	applied, err := loadRow(source, shard, keys.KindApplied, decodeApplied)
 	if err != nil || applied.index == 0 {
 		return position{}, err
 	}

@@ -4,10 +4,11 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
-	"go.etcd.io/raft/v3/raftpb"
 )
 
 func TestADetachedLearnerAppliesItsUncommittedEntriesAndBecomesTheOnlyVoter(t *testing.T) {
@@ -47,7 +48,7 @@ func TestADetachedLearnerAppliesItsUncommittedEntriesAndBecomesTheOnlyVoter(t *t
 	if len(all) != 1 || all[0].ID != ReplayedID || all[0].Applied() != next+1 || !slices.Equal(all[0].Conf().Voters, []uint64{ReplayedID}) {
 		t.Fatalf("the store has %+v", all)
 	}
-	if meta := fsm.ReadMeta(store.NewReader(engine, 1)); meta.ClockMs != 1234 {
+	if meta := rows.ReadMeta(store.NewReader(engine, 1)); meta.ClockMs != 1234 {
 		t.Errorf("the entry was not applied: %v", meta)
 	}
 	check(CreateLearner(engine, 3, ReplayedID+1, 2)) // the new group's ids are below those that the store has removed

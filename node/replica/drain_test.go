@@ -4,8 +4,8 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 var errNoResult = errors.New("the command has no result yet")
@@ -23,7 +23,7 @@ func startSlowCommit(t *testing.T) *slowCommit {
 	s.old, s.successor = leader, followers[0]
 	s.isolate(followers[1])
 	leader.core.Suspect(followers[1].name, true)
-	leader.core.Propose(shard.Command{Shard: 1, Command: request("in flight"), Done: func(_ fsm.Result, err error) { s.result = err }})
+	leader.core.Propose(shard.Command{Shard: 1, Command: request("in flight"), Done: func(_ result.Result, err error) { s.result = err }})
 	s.runWithoutLeaderSync()
 	if leader.core.replicas.byID[1].inflight == nil {
 		t.Fatalf("no entry is in flight: %v", s.result)
@@ -84,8 +84,8 @@ func TestWritesResumeWhenADelayedTransferTimesOut(t *testing.T) {
 	c.isolate(followers[0])
 	c.propose(leader, 1)
 	c.turn(leader)
-	result := errNoResult
-	leader.core.Propose(shard.Command{Shard: 1, Command: request("queued"), Done: func(_ fsm.Result, err error) { result = err }})
+	res := errNoResult
+	leader.core.Propose(shard.Command{Shard: 1, Command: request("queued"), Done: func(_ result.Result, err error) { res = err }})
 	for tick := range electionTicks + 2 {
 		if tick < electionTicks-2 { // raft ignores the repetitions, so they must not hold back commands for longer
 			leader.core.TransferLeader(1, followers[0].core.replicas.byID[1].id)
@@ -95,7 +95,7 @@ func TestWritesResumeWhenADelayedTransferTimesOut(t *testing.T) {
 			c.round()
 		}
 	}
-	if result != nil {
-		t.Errorf("the queued command: %v", result)
+	if res != nil {
+		t.Errorf("the queued command: %v", res)
 	}
 }

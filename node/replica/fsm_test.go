@@ -5,29 +5,32 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
-func openFSM(shard uint32, rows fsm.Reader) Machine { return fsm.Open(shard, rows) }
+func openFSM(shard uint32, rows rows.Reader) Machine { return fsm.Open(shard, rows) }
 
 func raiseToMaxLevel() *storagev1.Command {
-	return &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.MaxLevel}}
+	return &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: bound.MaxLevel}}
 }
 
 // do proposes a command and returns its result.
-func (s *solo) do(cmd *storagev1.Command) fsm.Result {
+func (s *solo) do(cmd *storagev1.Command) result.Result {
 	s.t.Helper()
-	var result fsm.Result
-	s.core.Propose(shard.Command{Shard: 1, Command: cmd, Done: func(r fsm.Result, err error) {
+	var res result.Result
+	s.core.Propose(shard.Command{Shard: 1, Command: cmd, Done: func(r result.Result, err error) {
 		if err != nil {
 			s.t.Error(err)
 		}
-		result = r
+		res = r
 	}})
 	s.settle()
-	return result
+	return res
 }
 
 // The leader applies commands as its callers made them, everybody else as they are decoded from the log: rows and hash
@@ -65,7 +68,7 @@ func TestDecodedEntriesGiveTheLeadersState(t *testing.T) {
 		for i, e := range fired.Leases {
 			outcome := []storagev1.Outcome{storagev1.Outcome_OUTCOME_SUCCEEDED, storagev1.Outcome_OUTCOME_FAILED}[i%2]
 			done.Items = append(done.Items, &storagev1.Completion{
-				ExecutionId: fsm.IdentityOf(e).String(), Fencing: e.Fencing, Outcome: outcome, Worker: "w", Result: []byte{},
+				ExecutionId: keys.IdentityOf(e).String(), Fencing: e.Fencing, Outcome: outcome, Worker: "w", Result: []byte{},
 			})
 		}
 		for i, item := range s.do(&storagev1.Command{Completions: done}).Items {
@@ -148,16 +151,16 @@ func TestPlantedFaultIdempotencyApartIsCaught(t *testing.T) {
 func TestALeadersFirstEntryRaisesTheShardToTheBaseLevel(t *testing.T) {
 	var machine *fsm.Machine
 	s := newSolo(t, func(c *Config) {
-		c.OpenMachine = func(shard uint32, rows fsm.Reader) Machine {
+		c.OpenMachine = func(shard uint32, rows rows.Reader) Machine {
 			machine = fsm.Open(shard, rows)
 			return machine
 		}
 	})
-	if level := machine.Meta().Level; level >= fsm.BaseLevel {
+	if level := machine.Meta().Level; level >= bound.BaseLevel {
 		t.Fatalf("a new shard is at level %d", level)
 	}
 	s.established()
-	if level := machine.Meta().Level; level != fsm.BaseLevel {
+	if level := machine.Meta().Level; level != bound.BaseLevel {
 		t.Errorf("the leader serves at level %d", level)
 	}
 }

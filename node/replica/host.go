@@ -12,12 +12,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/store"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // LeaseKeeper records leaderships in the control plane. Its methods must not block. It reports the outcome by calling
@@ -33,7 +33,7 @@ type Listener interface {
 	// OnEstablished is called when this store starts serving the shard. The shard's rows are committed by then.
 	OnEstablished(shard uint32, term uint64)
 	// OnApplied is called after an entry has been applied to an established shard.
-	OnApplied(shard uint32, effects *fsm.Effects)
+	OnApplied(shard uint32, effects *result.Effects)
 	// OnStepDown is called when this store stops serving an established shard.
 	OnStepDown(shard uint32)
 }
@@ -157,7 +157,7 @@ func NewHost(cfg HostConfig, engine store.Engine, replicas []ReplicaState) (*Hos
 // done is called exactly once with the outcome. It normally runs on the loop goroutine and must not block. If the
 // mailbox is full (ErrOverloaded) or Run has ended (ErrStopped), it runs on the caller's goroutine before Propose
 // returns.
-func (h *Host) Propose(shardID uint32, cmd *storagev1.Command, done func(fsm.Result, error)) {
+func (h *Host) Propose(shardID uint32, cmd *storagev1.Command, done func(result.Result, error)) {
 	h.ProposeAll([]shard.Command{{Shard: shardID, Command: cmd, Done: done}})
 }
 
@@ -174,23 +174,23 @@ func (h *Host) ProposeAll(ps []shard.Command) {
 		refused, err = ps, ErrStopped
 	}
 	for _, p := range refused {
-		p.Done(fsm.Result{}, err)
+		p.Done(result.Result{}, err)
 	}
 }
 
 // Do proposes cmd and waits for its result. If ctx ends first the outcome is unknown, as with ErrAmbiguous.
-func (h *Host) Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error) {
+func (h *Host) Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (result.Result, error) {
 	type outcome struct {
-		result fsm.Result
+		result result.Result
 		err    error
 	}
 	ch := make(chan outcome, 1)
-	h.Propose(shard, cmd, func(r fsm.Result, err error) { ch <- outcome{r, err} })
+	h.Propose(shard, cmd, func(r result.Result, err error) { ch <- outcome{r, err} })
 	select {
 	case o := <-ch:
 		return o.result, o.err
 	case <-ctx.Done():
-		return fsm.Result{}, fmt.Errorf("wait for shard %d: %w", shard, ctx.Err())
+		return result.Result{}, fmt.Errorf("wait for shard %d: %w", shard, ctx.Err())
 	}
 }
 

@@ -11,9 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -43,7 +43,7 @@ func (r *recording) OnEstablished(shard uint32, term uint64) {
 func (r *recording) OnStepDown(shard uint32)           { r.note("stepped down from %d", shard) }
 func (r *recording) Acquire(shard uint32, term uint64) { r.note("acquire %d at %d", shard, term) }
 func (r *recording) Release(shard uint32)              { r.note("release %d", shard) }
-func (r *recording) OnApplied(shard uint32, e *fsm.Effects) {
+func (r *recording) OnApplied(shard uint32, e *result.Effects) {
 	r.note("applied %d stamped %d", shard, e.LatenessMS[0])
 }
 
@@ -209,8 +209,8 @@ func TestHostStopsGracefully(t *testing.T) {
 			disk := &slowDisk{Engine: rig.engine, letGo: make(chan struct{})}
 			rig.host.core.engine = disk // the loop is asleep, so there is no concurrent access
 			var outcomes recording
-			note := func(id string) func(fsm.Result, error) {
-				return func(r fsm.Result, err error) { outcomes.note("%s: %d %v", id, r.Fired, err) }
+			note := func(id string) func(result.Result, error) {
+				return func(r result.Result, err error) { outcomes.note("%s: %d %v", id, r.Fired, err) }
 			}
 			rig.host.Propose(1, request("flying"), note("flying"))
 			synctest.Wait()
@@ -261,7 +261,7 @@ func TestHostBoundsItsPipeline(t *testing.T) {
 		rig.host.core.engine = disk
 		answers := 0
 		for shard := uint32(1); shard <= 8; shard++ {
-			rig.host.Propose(shard, request("x"), func(_ fsm.Result, err error) {
+			rig.host.Propose(shard, request("x"), func(_ result.Result, err error) {
 				if err == nil {
 					answers++
 				}
@@ -370,7 +370,7 @@ func TestStalledLoopRefusesAtOnce(t *testing.T) {
 		}
 		host.mail.bytes = maxMailBytes
 		var outcomes recording
-		host.Propose(1, request("a"), func(_ fsm.Result, err error) { outcomes.note("%v", err) })
+		host.Propose(1, request("a"), func(_ result.Result, err error) { outcomes.note("%v", err) })
 		wantLines(t, outcomes.take(), ErrOverloaded.Error())
 
 		rig := &hostRig{t: t, host: host}
@@ -412,8 +412,8 @@ func TestHostRespectsEnginePressure(t *testing.T) {
 		rig := &hostRig{t: t, host: newHost(t, engine, 1, func(c *HostConfig) { newWork(&c.Config) })}
 		rig.run()
 		var outcomes recording
-		rig.host.Propose(1, request("new"), func(_ fsm.Result, err error) { outcomes.note("new: %v", err) })
-		rig.host.Propose(1, request("old"), func(_ fsm.Result, err error) { outcomes.note("old: %v", err) })
+		rig.host.Propose(1, request("new"), func(_ result.Result, err error) { outcomes.note("new: %v", err) })
+		rig.host.Propose(1, request("old"), func(_ result.Result, err error) { outcomes.note("old: %v", err) })
 		time.Sleep(20 * pressureInterval)
 		synctest.Wait()
 		wantLines(t, outcomes.take(), "old: <nil>")
@@ -448,7 +448,7 @@ func TestHostRespectsNodeCapacity(t *testing.T) {
 		})
 		var outcomes recording
 		turn.Store(int64(pressureInterval / 2))
-		rig.host.Propose(1, request("new"), func(_ fsm.Result, err error) { outcomes.note("new: %v", err) })
+		rig.host.Propose(1, request("new"), func(_ result.Result, err error) { outcomes.note("new: %v", err) })
 		time.Sleep(pressureInterval)
 		synctest.Wait()
 		wantLines(t, outcomes.take())

@@ -1,9 +1,10 @@
 package replica
 
 import (
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // This file lets simulations check a cluster's invariants from outside. Production code does not use it.
@@ -60,7 +61,7 @@ func Holds(rows store.Source, shard uint32, index, term uint64) (bool, error) {
 		e, err := decodeLogRow(index, row)
 		return err == nil && (term == 0 || e.GetTerm() == term), err
 	}
-	row, ok, err = rows.Get(rowKey(shard, fsm.KindApplied))
+	row, ok, err = rows.Get(rowKey(shard, keys.KindApplied))
 	if err != nil || !ok {
 		return false, err
 	}
@@ -99,7 +100,7 @@ func (m PeerMessage) Promise() (p Promise, ok bool) {
 // the entry was never on disk by itself. That is indistinguishable from an entry that was synced, acknowledged slowly,
 // and overwritten in the meantime.
 func (p Promise) Kept(rows store.Source, shard uint32) (bool, error) {
-	hard, err := loadRow(rows, shard, fsm.KindHardState, decodeHardState)
+	hard, err := loadRow(rows, shard, keys.KindHardState, decodeHardState)
 	switch {
 	case err != nil || hard.term < p.Term:
 		return false, err

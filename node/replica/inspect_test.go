@@ -5,9 +5,10 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // follower is replica 3 of a group of three, whose turns are taken and synced one by one.
@@ -104,7 +105,7 @@ func TestPromisesAreKeptByRows(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := engine.NewBatch()
-	b.Set(rowKey(1, fsm.KindHardState), encodeHardState(hardState{term: 7, vote: 2}))
+	b.Set(rowKey(1, keys.KindHardState), encodeHardState(hardState{term: 7, vote: 2}))
 	b.Set(logKey(1, 11), encodeLogRow(newEntry(raftpb.EntryNormal, 6, 11, nil)))
 	commitNow(t, engine, b)
 	for p, want := range map[Promise]bool{

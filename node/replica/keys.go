@@ -3,7 +3,7 @@ package replica
 import (
 	"encoding/binary"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -20,11 +20,11 @@ const logKeyLen = 13
 
 // logKey is the key of the log row at index.
 func logKey(shard uint32, index uint64) []byte {
-	key := append(binary.BigEndian.AppendUint32(make([]byte, 0, logKeyLen), shard), fsm.KindLog)
+	key := append(binary.BigEndian.AppendUint32(make([]byte, 0, logKeyLen), shard), keys.KindLog)
 	return binary.BigEndian.AppendUint64(key, index)
 }
 
 // logKeyEnd is the end of the span of log rows, exclusive.
 func logKeyEnd(shard uint32) []byte {
-	return rowKey(shard, fsm.KindLog+1)
+	return rowKey(shard, keys.KindLog+1)
 }

@@ -7,11 +7,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/store"
-
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // solo is a store with one shard, shard 1, of which it has the only replica. Events are written down, and the control
@@ -95,7 +96,7 @@ func (s *solo) tick(n int) {
 
 // propose notes the outcome as "id: result".
 func (s *solo) propose(id string) {
-	s.core.Propose(shard.Command{Shard: 1, Command: request(id), Done: func(r fsm.Result, err error) {
+	s.core.Propose(shard.Command{Shard: 1, Command: request(id), Done: func(r result.Result, err error) {
 		outcome := fmt.Sprint(r.Fired)
 		if err != nil {
 			outcome = err.Error()
@@ -238,10 +239,10 @@ func TestQueueIsBounded(t *testing.T) {
 	}
 	s.settle()
 	s.wantGot("c: "+ErrOverloaded.Error(), "a: 1", "b: 2")
-	s.core.Propose(shard.Command{Shard: 1, Command: request(string(make([]byte, MaxCommandBytes))), Done: func(_ fsm.Result, err error) {
+	s.core.Propose(shard.Command{Shard: 1, Command: request(string(make([]byte, MaxCommandBytes))), Done: func(_ result.Result, err error) {
 		s.got = append(s.got, err.Error())
 	}})
-	s.core.Propose(shard.Command{Shard: 2, Command: request("x"), Done: func(_ fsm.Result, err error) {
+	s.core.Propose(shard.Command{Shard: 2, Command: request("x"), Done: func(_ result.Result, err error) {
 		s.got = append(s.got, err.Error())
 	}})
 	s.settle()
@@ -277,7 +278,7 @@ func TestSomePicksOfEachStreamAreReadAhead(t *testing.T) {
 	s.propose("no claim")
 	claim := request("claim")
 	pick := func(tenant, job string) []byte {
-		return fsm.ReadyKey(&storagev1.Execution{
+		return keys.Ready(&storagev1.Execution{
 			Tenant: tenant, JobId: job, Incarnation: 1, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, Template: &storagev1.Template{Queue: "q"},
 		})
 	}
@@ -285,7 +286,7 @@ func TestSomePicksOfEachStreamAreReadAhead(t *testing.T) {
 	for i := range prefetchStride {
 		claim.Claim.Picks = append(claim.Claim.Picks, pick("a", fmt.Sprint(i+2)))
 	}
-	s.core.Propose(shard.Command{Shard: 1, Command: claim, Done: func(fsm.Result, error) {}})
+	s.core.Propose(shard.Command{Shard: 1, Command: claim, Done: func(result.Result, error) {}})
 	s.turn()
 	s.wantGot() // nothing is applied yet
 	if want := []string{"1/" + string(pick("a", "1")), "1/" + string(pick("b", "1")), "1/" + string(pick("a", "33"))}; !slices.Equal(read, want) {
@@ -297,14 +298,14 @@ func TestTheIDsOfNewJobsAreLookedUpWhileTheirEntryWaits(t *testing.T) {
 	s := newSolo(t, nil).established()
 	create := request("create")
 	create.CreateJobs = &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{Tenant: "t", JobId: "a"}, {Tenant: "t", JobId: "b"}}}
-	s.core.Propose(shard.Command{Shard: 1, Command: create, Done: func(fsm.Result, error) {}})
+	s.core.Propose(shard.Command{Shard: 1, Command: create, Done: func(result.Result, error) {}})
 	s.turn()
 	rows := s.core.replicas.byID[1].rows
 	before := rows.Counters().Gets
 	if first, again := s.core.CheckNewIDs(), s.core.CheckNewIDs(); !first || again {
 		t.Errorf("an entry was looked at: %t, and again: %t", first, again)
 	}
-	if _, ok := rows.Get(fsm.JobKey("t", "b")); ok || rows.Counters().Gets != before+2 {
+	if _, ok := rows.Get(keys.Job("t", "b")); ok || rows.Counters().Gets != before+2 {
 		t.Errorf("found %t, after %d reads of the engine for two jobs", ok, rows.Counters().Gets-before)
 	}
 }
@@ -314,13 +315,13 @@ func TestPickedRecurringJobsAreReadWhileTheirEntryWaits(t *testing.T) {
 	rows, claim := s.core.replicas.byID[1].rows, request("claim")
 	claim.Claim = &storagev1.Claim{}
 	for i := range sortedCheckJobs {
-		key := slices.Concat([]byte{fsm.KindTimer}, make([]byte, 8), []byte{byte(fsm.TimerRecurring)}, fsm.JobKey("t", fmt.Sprint(i))[1:])
+		key := slices.Concat([]byte{keys.KindTimer}, make([]byte, 8), []byte{byte(keys.TimerRecurring)}, keys.Job("t", fmt.Sprint(i))[1:])
 		rows.Set(key, []byte("q"))
 		claim.Claim.Picks = append(claim.Claim.Picks, key)
 	}
-	s.core.Propose(shard.Command{Shard: 1, Command: claim, Done: func(fsm.Result, error) {}})
+	s.core.Propose(shard.Command{Shard: 1, Command: claim, Done: func(result.Result, error) {}})
 	s.turn()
-	if !s.core.CheckNewIDs() || !rows.Holds(fsm.JobKey("t", "7")) {
+	if !s.core.CheckNewIDs() || !rows.Holds(keys.Job("t", "7")) {
 		t.Error("a picked job has not been read")
 	}
 }
@@ -389,19 +390,19 @@ func TestFailedEngineEndsTheCore(t *testing.T) {
 // breaking is a state machine that panics with a given value.
 type breaking struct{ with *any }
 
-func (b breaking) Apply(fsm.State, uint64, *storagev1.Entry) ([]fsm.Result, fsm.Effects) {
+func (b breaking) Apply(rows.State, uint64, *storagev1.Entry) ([]result.Result, result.Effects) {
 	if *b.with != nil {
 		panic(*b.with)
 	}
-	return make([]fsm.Result, 1), fsm.Effects{}
+	return make([]result.Result, 1), result.Effects{}
 }
 
 // Untrustworthy rows stop the Core with an error, whereas a programming error panics.
 func TestBrokenRowsEndTheCore(t *testing.T) {
-	for _, with := range []any{fsm.CorruptRow{Key: []byte("m")}, fsm.UnsupportedLevel{Level: 99}, "own mistake"} {
+	for _, with := range []any{keys.CorruptRow{Key: []byte("m")}, rows.UnsupportedLevel{Level: 99}, "own mistake"} {
 		var planted any
 		s := newSolo(t, func(c *Config) {
-			c.OpenMachine = func(uint32, fsm.Reader) Machine { return breaking{&planted} }
+			c.OpenMachine = func(uint32, rows.Reader) Machine { return breaking{&planted} }
 		}).established()
 		planted = with
 		s.propose("x")

@@ -6,11 +6,12 @@ import (
 	"fmt"
 	"log/slog"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // ledger is a small, strict state machine that records how often and in which order each request was applied. As in
@@ -24,7 +25,7 @@ const (
 	ledgerVerifies = 5
 )
 
-func openLedger(_ uint32, rows fsm.Reader) Machine {
+func openLedger(_ uint32, rows rows.Reader) Machine {
 	m := &ledger{}
 	if v, ok := rows.Get([]byte{ledgerMeta}); ok {
 		m.term, m.total = binary.BigEndian.Uint64(v), binary.BigEndian.Uint64(v[8:])
@@ -32,14 +33,14 @@ func openLedger(_ uint32, rows fsm.Reader) Machine {
 	return m
 }
 
-func (m *ledger) Apply(s fsm.State, index uint64, e *storagev1.Entry) ([]fsm.Result, fsm.Effects) {
-	results := make([]fsm.Result, len(e.Commands))
+func (m *ledger) Apply(s rows.State, index uint64, e *storagev1.Entry) ([]result.Result, result.Effects) {
+	results := make([]result.Result, len(e.Commands))
 	for i, cmd := range e.Commands {
 		switch {
 		case cmd.LeaderStart != nil:
 			m.term = e.Term
 		case e.Term != m.term:
-			results[i].Refusal = &fsm.Refusal{Code: fsm.StaleTerm}
+			results[i].Refusal = &result.Refusal{Code: result.StaleTerm}
 		default:
 			m.total++
 			results[i].Fired = int(m.total)
@@ -48,7 +49,7 @@ func (m *ledger) Apply(s fsm.State, index uint64, e *storagev1.Entry) ([]fsm.Res
 		}
 	}
 	s.Set([]byte{ledgerMeta}, pair(m.term, m.total))
-	effects := fsm.Effects{LatenessMS: []int64{e.StampMs}}
+	effects := result.Effects{LatenessMS: []int64{e.StampMs}}
 	if index%ledgerVerifies == 0 {
 		effects.Verifies = []string{fmt.Sprint(index)}
 	}
@@ -56,7 +57,7 @@ func (m *ledger) Apply(s fsm.State, index uint64, e *storagev1.Entry) ([]fsm.Res
 }
 
 // ledgerTimes is how often a request was applied.
-func ledgerTimes(rows fsm.Reader, request string) uint64 {
+func ledgerTimes(rows rows.Reader, request string) uint64 {
 	if v, ok := rows.Get(append([]byte{ledgerCount}, request...)); ok {
 		return binary.BigEndian.Uint64(v)
 	}
@@ -91,7 +92,7 @@ func loadAll(engine store.Engine, n int) ([]ReplicaState, error) {
 
 // checkReplay replays a replica's whole log from its beginning, decoding every entry, and compares the rows and the hash
 // chain with what stands on disk at the applied index.
-func checkReplay(engine store.Engine, s ReplicaState, open func(uint32, fsm.Reader) Machine) error {
+func checkReplay(engine store.Engine, s ReplicaState, open func(uint32, rows.Reader) Machine) error {
 	if s.log.truncated != groupStart {
 		return fmt.Errorf("shard %d: log is truncated at %d: nothing to replay from", s.Shard, s.log.truncated.index)
 	}

@@ -6,9 +6,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // kindTombstone is the kind of a store-level row, under shard 0. It records the id below which this store's replicas
@@ -73,7 +74,7 @@ func createLearner(engine store.Engine, shard uint32, id, gen uint64, faults Fau
 	if err != nil {
 		return err
 	}
-	_, exists, err := engine.Get(rowKey(shard, fsm.KindConfState))
+	_, exists, err := engine.Get(rowKey(shard, keys.KindConfState))
 	switch {
 	case err != nil:
 		return err

@@ -5,10 +5,11 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // raftLog is one shard's log. Entries are stored as rows in the engine, and the most recent ones are also cached in
@@ -234,7 +235,7 @@ func (l *raftLog) truncate(b store.Batch, index uint64) {
 	for len(l.terms) > 1 && l.terms[1].index <= index {
 		l.terms = l.terms[1:]
 	}
-	b.Set(rowKey(l.shard, fsm.KindTruncated), encodePosition(l.truncated))
+	b.Set(rowKey(l.shard, keys.KindTruncated), encodePosition(l.truncated))
 }
 
 // evict drops cached entries up to index until the cache holds at most keepBytes.

@@ -3,7 +3,7 @@ package replica
 import (
 	"sync"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // These limits keep the mailbox from growing without bound while the loop is stalled.

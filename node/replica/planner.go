@@ -3,8 +3,8 @@ package replica
 import (
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // Planner adds commands to entries just before they are cut. Its methods are called on the loop goroutine and must not block.

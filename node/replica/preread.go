@@ -5,7 +5,8 @@ import (
 	"runtime"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -46,15 +47,15 @@ func (c *Core) hasOtherWork(r *replica) bool {
 func picksMany(cmd *storagev1.Command) bool { return len(cmd.GetClaim().GetPicks()) >= sortedCheckJobs }
 
 // pickedJobKeys yields the keys of the recurring jobs whose timers an entry's claims have picked.
-func pickedJobKeys(rows *store.Shard, e *storagev1.Entry) iter.Seq[[]byte] {
+func pickedJobKeys(state *store.Shard, e *storagev1.Entry) iter.Seq[[]byte] {
 	const timerKindAt = 1 + 8
 	return func(yield func([]byte) bool) {
 		for _, cmd := range e.Commands {
 			for _, key := range cmd.GetClaim().GetPicks() {
-				if len(key) <= timerKindAt || key[0] != fsm.KindTimer || fsm.TimerKind(key[timerKindAt]) != fsm.TimerRecurring {
+				if len(key) <= timerKindAt || key[0] != keys.KindTimer || keys.TimerKind(key[timerKindAt]) != keys.TimerRecurring {
 					continue
 				}
-				if value, ok := rows.Get(key); ok && !yield(fsm.TimerJobKey(key, value)) {
+				if value, ok := state.Get(key); ok && !yield(rows.TimerJobKey(key, value)) {
 					return
 				}
 			}
@@ -75,7 +76,7 @@ func newJobKeys(e *storagev1.Entry) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		for _, cmd := range e.Commands {
 			for _, job := range cmd.GetCreateJobs().GetItems() {
-				if !yield(fsm.JobKey(job.GetTenant(), job.GetJobId())) {
+				if !yield(keys.Job(job.GetTenant(), job.GetJobId())) {
 					return
 				}
 			}

@@ -5,8 +5,8 @@ import (
 	"math"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -168,7 +168,7 @@ func (a *admission) shareTurn() {
 
 // capacityUsed returns how much capacity the given new work consumes.
 func capacityUsed(p shard.Command) (bytes int) {
-	return max(len(p.Encoded), len(p.Command.GetCreateJobs().GetItems())*fsm.LeastJobBytes)
+	return max(len(p.Encoded), len(p.Command.GetCreateJobs().GetItems())*bound.LeastJobBytes)
 }
 
 // capacityUnder returns the capacity for new work at the given engine pressure, in percent. Without this limit, an

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 )
 
 func TestPressureSamplesAlignWithoutAVeryShortInterval(t *testing.T) {
@@ -27,7 +27,7 @@ func TestPressureSamplesAlignWithoutAVeryShortInterval(t *testing.T) {
 		time.Sleep(240 * time.Millisecond)
 		var got []int64
 		for range 3 {
-			rig.host.Propose(1, request("write"), func(fsm.Result, error) {})
+			rig.host.Propose(1, request("write"), func(result.Result, error) {})
 			got = append(got, (<-samples).Sub(began).Milliseconds())
 		}
 		if want := []int64{240, 500, 750}; !slices.Equal(got, want) {

@@ -7,9 +7,11 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // inflightEntry is an entry that this leader has proposed and not yet applied. A shard has at most one. It keeps the
@@ -130,10 +132,10 @@ func (pr *proposer) readAhead(r *replica, e *storagev1.Entry) {
 	misses := map[stream]int{}
 	for _, cmd := range e.Commands {
 		for _, key := range cmd.GetClaim().GetPicks() {
-			if len(key) == 0 || key[0] != fsm.KindReady || r.rows.Holds(key) {
+			if len(key) == 0 || key[0] != keys.KindReady || r.rows.Holds(key) {
 				continue
 			}
-			ref, err := fsm.DecodeReady(key)
+			ref, err := query.DecodeReady(key)
 			s := stream{ref.Queue, ref.Tenant, ref.FairnessKey, ref.Priority}
 			if misses[s]++; err == nil && misses[s]%prefetchStride == 1 {
 				pr.cfg.ReadAhead(r.shard, key)
@@ -142,11 +144,11 @@ func (pr *proposer) readAhead(r *replica, e *storagev1.Entry) {
 	}
 }
 
-// proposeLeaderStart proposes the first entry of a leadership, which also raises the shard to fsm.BaseLevel. The applied state may be
+// proposeLeaderStart proposes the first entry of a leadership, which also raises the shard to bound.BaseLevel. The applied state may be
 // behind the log, but repeating a raise is harmless.
 func (pr *proposer) proposeLeaderStart(r *replica, stampMS int64) {
 	commands := []*storagev1.Command{{LeaderStart: &storagev1.LeaderStart{Term: r.lead.term, Store: pr.cfg.Store}}}
-	level := cmp.Or(pr.cfg.Faults.FirstLevel, fsm.BaseLevel)
+	level := cmp.Or(pr.cfg.Faults.FirstLevel, bound.BaseLevel)
 	if meta := r.meta(); meta != nil && meta.Level < level {
 		commands = append(commands, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: level}})
 	}

@@ -4,7 +4,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // queue holds a shard's commands until they are proposed. It has two lanes. The accepted lane holds commands that
@@ -83,7 +84,7 @@ func (c cut) bytes() int { return c.acceptedBytes + c.sheddableBytes }
 
 // next selects the commands for the next entry: as much accepted work as fits, then up to sheddableBytes of new work.
 // If sheddableBytes is positive and accepted work has not reached maxEntryBytes, it takes at least one queued command
-// of new work. If that would exceed fsm.MaxBatch rows, the following entry reserves rows for it, so neither lane starves.
+// of new work. If that would exceed bound.MaxBatch rows, the following entry reserves rows for it, so neither lane starves.
 func (q *queue) next(sheddableBytes int) (c cut) {
 	commands, reservedRows := maxEntryCommands, 0
 	admits := len(q.sheddable.waiting) > 0 && sheddableBytes > 0
@@ -93,12 +94,12 @@ func (q *queue) next(sheddableBytes int) (c cut) {
 		}
 	}
 	var rows int
-	c.accepted, c.acceptedBytes, rows = q.accepted.fit(commands, maxEntryBytes, fsm.MaxBatch-reservedRows)
+	c.accepted, c.acceptedBytes, rows = q.accepted.fit(commands, maxEntryBytes, bound.MaxBatch-reservedRows)
 	if !admits || c.acceptedBytes >= maxEntryBytes {
 		return c // a large command gets an entry to itself
 	}
 	capacity := min(sheddableBytes, maxEntryBytes-c.acceptedBytes)
-	c.sheddable, c.sheddableBytes, _ = q.sheddable.fit(maxEntryCommands-c.accepted, capacity, fsm.MaxBatch-rows)
+	c.sheddable, c.sheddableBytes, _ = q.sheddable.fit(maxEntryCommands-c.accepted, capacity, bound.MaxBatch-rows)
 	c.crowdedOut = c.sheddable == 0
 	return c
 }

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // newWork treats commands named new… as new work, with a maximum queue delay of one millisecond per letter of the
@@ -284,7 +284,7 @@ func TestUrgentWorkIsNotRefusedForWhatWaitsBeforeIt(t *testing.T) {
 
 func TestSmallJobsUseCapacityByTheirNumber(t *testing.T) {
 	create := &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: make([]*storagev1.CreateJob, 10)}}
-	for encoded, want := range map[int]int{500: 10 * fsm.LeastJobBytes, 5000: 5000} {
+	for encoded, want := range map[int]int{500: 10 * bound.LeastJobBytes, 5000: 5000} {
 		if got := capacityUsed(shard.Command{Command: create, Encoded: make([]byte, encoded)}); got != want {
 			t.Errorf("ten jobs in %d bytes take %d, want %d", encoded, got, want)
 		}

@@ -3,13 +3,14 @@ package replica
 import (
 	"encoding/binary"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
 	"github.com/cespare/xxhash/v2"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
-// recorder is the fsm.State that a machine uses while an entry is applied. It adds every write to the hash chain.
+// recorder is the rows.State that a machine uses while an entry is applied. It adds every write to the hash chain.
 type recorder struct {
 	rows *store.Shard
 	hash xxhash.Digest
@@ -17,7 +18,7 @@ type recorder struct {
 	writes int
 }
 
-var _ fsm.State = (*recorder)(nil)
+var _ rows.State = (*recorder)(nil)
 
 // begin starts the hash of entry e, continuing from the previous value of the chain.
 func (s *recorder) begin(chain uint64, e *raftpb.Entry) {

@@ -3,14 +3,14 @@ package replica
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
 // relax proposes a Relaxed request.
 func (s *solo) relax(id string) {
-	s.core.Propose(shard.Command{Shard: 1, Command: request(id), Relaxed: true, Done: func(_ fsm.Result, err error) {
+	s.core.Propose(shard.Command{Shard: 1, Command: request(id), Relaxed: true, Done: func(_ result.Result, err error) {
 		if err != nil {
 			s.t.Errorf("%s: %v", id, err)
 		}

@@ -6,9 +6,12 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 const (
@@ -64,14 +67,14 @@ func LoadSnapshot(engine store.Engine, shard uint32, index, term, chain uint64, 
 // group thereby continues the old one's indexes and terms, which its event records and meta row refer to.
 func saveSoleVoter(set func(key, value []byte), shard uint32, applied appliedState) {
 	self := identity{id: ReplayedID, conf: &raftpb.ConfState{Voters: []uint64{ReplayedID}}, gen: 1}
-	set(rowKey(shard, fsm.KindHardState), encodeHardState(hardState{term: applied.term}))
-	set(rowKey(shard, fsm.KindConfState), encodeIdentity(self))
+	set(rowKey(shard, keys.KindHardState), encodeHardState(hardState{term: applied.term}))
+	set(rowKey(shard, keys.KindConfState), encodeIdentity(self))
 	saveApplied(set, shard, applied)
-	set(rowKey(shard, fsm.KindTruncated), encodePosition(applied.position))
+	set(rowKey(shard, keys.KindTruncated), encodePosition(applied.position))
 }
 
 func saveApplied(set func(key, value []byte), shard uint32, applied appliedState) {
-	set(rowKey(shard, fsm.KindApplied), encodeApplied(applied))
+	set(rowKey(shard, keys.KindApplied), encodeApplied(applied))
 }
 
 // OpenReplayer continues a shard that LoadSnapshot or Replayer.Divide has created. ok is false if the store does not have it.
@@ -85,7 +88,7 @@ func OpenReplayer(engine store.Engine, shard uint32) (r *Replayer, ok bool, err 
 }
 
 func newReplayer(engine store.Engine, state ReplicaState, savePosition func(func(key, value []byte), uint32, appliedState)) (*Replayer, error) {
-	rows := store.NewShard(engine, state.Shard, store.NewCache(replayCacheBytes, fsm.KindJob, fsm.KindReady, fsm.KindLeased))
+	rows := store.NewShard(engine, state.Shard, store.NewCache(replayCacheBytes, keys.KindJob, keys.KindReady, keys.KindLeased))
 	r := &Replayer{engine: engine, shard: state.Shard, state: recorder{rows: rows}, applied: state.applied, savePosition: savePosition}
 	return r, guard(rows, func() { r.machine = fsm.Open(r.shard, rows) })
 }
@@ -158,7 +161,7 @@ func (r *Replayer) commit(sync bool) error {
 }
 
 // Amend lets amend change the rows outside the log, and commits. No entry may be applied afterwards.
-func (r *Replayer) Amend(amend func(fsm.State) error) error {
+func (r *Replayer) Amend(amend func(rows.State) error) error {
 	var refused error
 	if err := guard(r.state.rows, func() { refused = amend(r.state.rows) }); err != nil || refused != nil {
 		return cmp.Or(err, refused)

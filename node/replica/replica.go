@@ -4,10 +4,11 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // Limits on raft's messages and buffers, which bound the memory that a group uses.
@@ -227,7 +228,7 @@ func (r *replica) noteHardState(rd raft.Ready, b store.Batch) {
 		r.hard.commit = was.commit
 	}
 	if was.term != r.hard.term || was.vote != r.hard.vote {
-		b.Set(rowKey(r.shard, fsm.KindHardState), encodeHardState(r.hard))
+		b.Set(rowKey(r.shard, keys.KindHardState), encodeHardState(r.hard))
 	}
 }
 
@@ -239,7 +240,7 @@ func (r *replica) noteHardState(rd raft.Ready, b store.Batch) {
 func (r *replica) keepCommit(entries []*raftpb.Entry, b store.Batch) {
 	for _, e := range entries {
 		if e.GetType() != raftpb.EntryNormal {
-			b.Set(rowKey(r.shard, fsm.KindHardState), encodeHardState(r.hard))
+			b.Set(rowKey(r.shard, keys.KindHardState), encodeHardState(r.hard))
 			return
 		}
 	}

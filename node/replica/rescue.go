@@ -6,10 +6,11 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
-	"go.etcd.io/raft/v3/raftpb"
 )
 
 // rescueTerms is how far a rescue raises a group's term. It keeps the messages of replicas that were presumed lost in
@@ -124,8 +125,8 @@ func makeSole(b store.Batch, s Sole) error {
 	}
 	hard := self.hard
 	hard.term, hard.vote = max(hard.term, s.Epoch)+rescueTerms, 0
-	b.Set(rowKey(self.Shard, fsm.KindHardState), encodeHardState(hard))
-	b.Set(rowKey(self.Shard, fsm.KindConfState), encodeIdentity(identity{
+	b.Set(rowKey(self.Shard, keys.KindHardState), encodeHardState(hard))
+	b.Set(rowKey(self.Shard, keys.KindConfState), encodeIdentity(identity{
 		id: self.ID, gen: s.Gen, stores: map[uint64]string{self.ID: s.Store},
 		conf: &raftpb.ConfState{Voters: []uint64{self.ID}},
 	}))

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -13,7 +13,7 @@ import (
 //
 // The store must not be running, and MakeSole must have made the replica the only member of its group. Every later member starts from
 // a snapshot, and so has the amended rows too. So do the children of a split that have not started, because their copy is discarded.
-func ApplyAndAmend(engine store.Engine, shard uint32, amend func(fsm.State)) error {
+func ApplyAndAmend(engine store.Engine, shard uint32, amend func(rows.State)) error {
 	state, exists, err := Load(engine, shard)
 	if err != nil {
 		return err
@@ -23,7 +23,7 @@ func ApplyAndAmend(engine store.Engine, shard uint32, amend func(fsm.State)) err
 	}
 	r, err := state.applyRest(engine)
 	if err == nil {
-		err = r.Amend(func(rows fsm.State) error { amend(rows); return nil })
+		err = r.Amend(func(rows rows.State) error { amend(rows); return nil })
 	}
 	if err != nil {
 		return fmt.Errorf("apply the log of shard %d: %w", shard, err)

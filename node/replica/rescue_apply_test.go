@@ -6,6 +6,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -34,7 +36,7 @@ func TestTheLogIsAppliedBeforeTheRowsAreAmended(t *testing.T) {
 	}
 	_, err := engine.Commit(b, false)
 	check(err)
-	raise := func(rows fsm.State) { fsm.BeginHistory(rows, 5000) }
+	raise := func(rows rows.State) { fsm.BeginHistory(rows, 5000) }
 	if ApplyAndAmend(engine, 1, raise) == nil {
 		t.Fatal("the rows of one replica among three were amended")
 	}
@@ -44,11 +46,11 @@ func TestTheLogIsAppliedBeforeTheRowsAreAmended(t *testing.T) {
 	engine = engine.Crash(0)
 	state, _, err := Load(engine, 1)
 	check(err)
-	rows := store.NewReader(engine, 1)
+	r := store.NewReader(engine, 1)
 	job := &storagev1.Job{}
-	value, _ := rows.Get(fsm.JobKey("t", "a"))
+	value, _ := r.Get(keys.Job("t", "a"))
 	check(job.UnmarshalVT(value))
-	if meta := fsm.ReadMeta(rows); state.Applied() != state.LogEnd() || job.Incarnation != 1 || meta.Incarnation != 5000 || meta.Fencing != 5000 {
+	if meta := rows.ReadMeta(r); state.Applied() != state.LogEnd() || job.Incarnation != 1 || meta.Incarnation != 5000 || meta.Fencing != 5000 {
 		t.Errorf("applied %d of %d entries, the job is %v, and the meta row is %v", state.Applied(), state.LogEnd(), job, meta)
 	}
 }

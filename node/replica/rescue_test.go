@@ -4,9 +4,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // solesOf are all replicas of a store, as the only ones of their groups under a generation.
@@ -143,7 +144,7 @@ func TestARescueVoidsChangesThatWait(t *testing.T) {
 	for i, kind := range []raftpb.EntryType{raftpb.EntryNormal, changeV2, raftpb.EntryNormal, change} {
 		b.Set(logKey(1, 11+uint64(i)), encodeLogRow(newEntry(kind, 5+uint64(i/2), 11+uint64(i), []byte("x"))))
 	}
-	b.Set(rowKey(1, fsm.KindHardState), encodeHardState(hardState{term: 6, vote: 2, commit: 12}))
+	b.Set(rowKey(1, keys.KindHardState), encodeHardState(hardState{term: 6, vote: 2, commit: 12}))
 	commitNow(t, engine, b)
 	soles := solesOf(t, engine, "c", 9)
 	soles[0].Epoch = 70
@@ -184,10 +185,10 @@ func TestWhichReplicasCanBeTheOnlyOnes(t *testing.T) {
 			t.Fatal(err)
 		}
 		b := engine.NewBatch()
-		b.Set(rowKey(1, fsm.KindConfState), encodeIdentity(self))
+		b.Set(rowKey(1, keys.KindConfState), encodeIdentity(self))
 		if len(self.conf.Voters) == 0 {
-			b.Set(rowKey(1, fsm.KindApplied), encodeApplied(appliedState{}))
-			b.Set(rowKey(1, fsm.KindTruncated), encodePosition(position{}))
+			b.Set(rowKey(1, keys.KindApplied), encodeApplied(appliedState{}))
+			b.Set(rowKey(1, keys.KindTruncated), encodePosition(position{}))
 		}
 		commitNow(t, engine, b)
 		before := dump(engine, 1)
@@ -215,7 +216,7 @@ func TestALostShardIsRecreated(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := engine.NewBatch()
-	b.Set(store.AppendKey(nil, 2, []byte{fsm.KindJob, 'x'}), []byte("of before"))
+	b.Set(store.AppendKey(nil, 2, []byte{keys.KindJob, 'x'}), []byte("of before"))
 	commitNow(t, engine, b)
 	neighbour := dump(engine, 3)
 	for shard := uint32(1); shard <= 2; shard++ {
@@ -234,7 +235,7 @@ func TestALostShardIsRecreated(t *testing.T) {
 			t.Errorf("shard %d: an id below the one that stands was taken", shard)
 		}
 	}
-	if _, ok, err := engine.Get(store.AppendKey(nil, 2, []byte{fsm.KindJob, 'x'})); ok || err != nil {
+	if _, ok, err := engine.Get(store.AppendKey(nil, 2, []byte{keys.KindJob, 'x'})); ok || err != nil {
 		t.Errorf("a row of before is there still (%v)", err)
 	}
 	if dump(engine, 3) != neighbour {

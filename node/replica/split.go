@@ -3,10 +3,9 @@ package replica
 import (
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
-
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // A split replaces a shard, the parent, by two children whose rows are a function of the parent's rows at the seal. The parent's
@@ -181,7 +180,7 @@ func (s *splitState) discard(b store.Batch) {
 }
 
 // stateFor returns the state to which the replica applies an entry. During a split, it mirrors the entry's writes into b.
-func (sp *splitter) stateFor(r *replica, b store.Batch) fsm.State {
+func (sp *splitter) stateFor(r *replica, b store.Batch) rows.State {
 	lc := r.split.copy
 	if lc == nil {
 		return &r.state

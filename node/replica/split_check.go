@@ -5,7 +5,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -48,11 +49,11 @@ func CheckCopy(ctx context.Context, rows store.Source, parent uint32) (CopyCheck
 }
 
 // verify returns what is wrong with the copy, which may be a row that cannot be decoded.
-func (lc *localCopy) verify(parent, heir, other fsm.Reader) (digests [2]uint64, problem error) {
+func (lc *localCopy) verify(parent, heir, other rows.Reader) (digests [2]uint64, problem error) {
 	defer func() {
 		switch p := recover().(type) {
 		case nil:
-		case fsm.CorruptRow:
+		case keys.CorruptRow:
 			problem = p
 		default:
 			panic(p)

@@ -5,17 +5,20 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/store"
-
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/partition"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 const parentShard, heirShard, otherShard = 1, 11, 12
 
 var (
-	testSplit   = &storagev1.Split{Parent: parentShard, Heir: heirShard, Other: otherShard, Pivot: fsm.Slots / 2, MapVersion: 2}
+	testSplit   = &storagev1.Split{Parent: parentShard, Heir: heirShard, Other: otherShard, Pivot: keys.Slots / 2, MapVersion: 2}
 	beginSplit  = &storagev1.Command{BeginSplit: &storagev1.BeginSplit{Split: testSplit}}
 	cancelSplit = &storagev1.Command{CancelSplit: &storagev1.CancelSplit{Split: testSplit}}
 	sealSplit   = &storagev1.Command{SealSplit: &storagev1.SealSplit{Split: testSplit}}
@@ -35,7 +38,7 @@ func createDueJob(id string) *storagev1.Command {
 }
 
 func childOfJob(id string) uint32 {
-	if uint32(fsm.Slot("t", id)) < testSplit.Pivot {
+	if uint32(keys.Slot("t", id)) < testSplit.Pivot {
 		return heirShard
 	}
 	return otherShard
@@ -100,11 +103,11 @@ func (c *splitCluster) observeTurn(m *member, turn Turn) {
 }
 
 func childrenMatchParent(engine store.Engine) bool {
-	digest := func(r fsm.Reader) uint64 {
-		sum, _ := fsm.Digest(r)
+	digest := func(r rows.Reader) uint64 {
+		sum, _ := check.Digest(r)
 		return sum
 	}
-	heir, other := fsm.SplitViews(store.NewReader(engine, parentShard))
+	heir, other := partition.SplitViews(store.NewReader(engine, parentShard))
 	return digest(heir) == digest(store.NewReader(engine, heirShard)) && digest(other) == digest(store.NewReader(engine, otherShard))
 }
 
@@ -151,14 +154,14 @@ func (c *splitCluster) awaitCopies(states ...CopyState) {
 
 // outcome is the response to a command, once it has arrived.
 type outcome struct {
-	fsm.Result
+	result.Result
 	err     error
 	arrived bool
 }
 
 func submit(m *member, cmd *storagev1.Command) *outcome {
 	o := &outcome{}
-	m.core.Propose(shard.Command{Shard: parentShard, Command: cmd, Done: func(r fsm.Result, err error) { *o = outcome{r, err, true} }})
+	m.core.Propose(shard.Command{Shard: parentShard, Command: cmd, Done: func(r result.Result, err error) { *o = outcome{r, err, true} }})
 	return o
 }
 
@@ -177,7 +180,7 @@ func (c *splitCluster) submitJob() {
 	id := fmt.Sprint("job-", c.next)
 	for _, shardID := range []uint32{childOfJob(id), parentShard} {
 		if m := c.leader(shardID); m != nil {
-			m.core.Propose(shard.Command{Shard: shardID, Command: createDueJob(id), Done: func(r fsm.Result, err error) {
+			m.core.Propose(shard.Command{Shard: shardID, Command: createDueJob(id), Done: func(r result.Result, err error) {
 				if err == nil && r.Refusal == nil && r.Items[0].Refusal == nil {
 					c.jobs = append(c.jobs, id)
 				}
@@ -270,9 +273,9 @@ func (c *splitCluster) checkChildren() {
 		for _, shard := range childrenOf(testSplit) {
 			c.checks.compare(c.cluster, m.engine, m.name, shard, m.core.replicas.byID[shard].applied)
 			rows := store.NewReader(m.engine, shard)
-			fsm.Check(rows, func(v fsm.Violation) { c.fail("shard %d on %s: %s", shard, m.name, v) })
+			check.Shard(rows, func(v check.Violation) { c.fail("shard %d on %s: %s", shard, m.name, v) })
 			for _, id := range c.jobs {
-				if _, has := rows.Get(fsm.JobKey("t", id)); has != (childOfJob(id) == shard) {
+				if _, has := rows.Get(keys.Job("t", id)); has != (childOfJob(id) == shard) {
 					c.fail("shard %d on %s has %s: %v", shard, m.name, id, has)
 				}
 			}

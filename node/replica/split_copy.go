@@ -5,10 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
-
+	"github.com/carillon-scheduler/carillon/fsm/partition"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // kindCopy is the kind of a store-level row, under shard 0, that records a parent's localCopy.
@@ -17,7 +16,7 @@ const kindCopy = 'D'
 // localCopy is this store's copy of a parent's rows in the key spans of its children. Its record is written in every batch that
 // changes those rows, so after a crash the record, the rows and the parent's applied index agree.
 type localCopy struct {
-	rows  *fsm.SplitCopy
+	rows  *partition.SplitCopy
 	state CopyState
 	// since is the parent's applied index when the copy began. It distinguishes the copy from any that it replaced.
 	since uint64
@@ -28,7 +27,7 @@ type localCopy struct {
 }
 
 func newLocalCopy(split *storagev1.Split, applied uint64) *localCopy {
-	return &localCopy{rows: fsm.NewSplitCopy(split), state: CopyRunning, since: applied, unsaved: true}
+	return &localCopy{rows: partition.NewSplitCopy(split), state: CopyRunning, since: applied, unsaved: true}
 }
 
 func childrenOf(split *storagev1.Split) []uint32 { return []uint32{split.Heir, split.Other} }
@@ -81,7 +80,7 @@ func decodeCopy(row []byte) (*localCopy, error) {
 	}
 	err := r.finish()
 	if err == nil {
-		lc.rows, err = fsm.DecodeSplitCopy(progress)
+		lc.rows, err = partition.DecodeSplitCopy(progress)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("record of a split: %w", err)
@@ -122,9 +121,9 @@ func discardStoredCopy(source store.Source, b store.Batch, shard uint32) error {
 	return err
 }
 
-func (lc *localCopy) childrenIn(b store.Batch) fsm.SplitChildren {
+func (lc *localCopy) childrenIn(b store.Batch) partition.SplitChildren {
 	split := lc.rows.Split()
-	return fsm.SplitChildren{Heir: &childWriter{batch: b, shard: split.Heir}, Other: &childWriter{batch: b, shard: split.Other}}
+	return partition.SplitChildren{Heir: &childWriter{batch: b, shard: split.Heir}, Other: &childWriter{batch: b, shard: split.Other}}
 }
 
 // childWriter writes a child's rows straight to a batch, so that they displace nothing from the row cache.

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -154,7 +155,7 @@ func (c *splitCluster) rescue(m *member) {
 	c.members, c.wire, c.checks = []*member{m}, nil, newChecks()
 	m.engine = m.engine.Crash(m.engine.Unsynced())
 	c.must(MakeSole(m.engine, solesOf(c.t, m.engine, m.name, 2)))
-	c.must(ApplyAndAmend(m.engine, parentShard, func(s fsm.State) { fsm.BeginHistory(s, rescuedFencing) }))
+	c.must(ApplyAndAmend(m.engine, parentShard, func(s rows.State) { fsm.BeginHistory(s, rescuedFencing) }))
 }
 
 func TestSplitIsCancelledByARescueBeforeTheSeal(t *testing.T) {

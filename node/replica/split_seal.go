@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/partition"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // Every replica must create the children with the same membership, whether it applies the seal or receives a later snapshot. The
@@ -36,7 +39,7 @@ func (r *replica) canProposeSeal(split *storagev1.Split) bool {
 // log and its votes. If the other child is missing, it starts from a snapshot like any new replica.
 func hasStarted(source store.Source, split *storagev1.Split) (bool, error) {
 	for _, child := range childrenOf(split) {
-		for _, key := range [][]byte{rowKey(child, fsm.KindConfState), tombstoneKey(child)} {
+		for _, key := range [][]byte{rowKey(child, keys.KindConfState), tombstoneKey(child)} {
 			if _, exists, err := source.Get(key); err != nil || exists {
 				return exists, err
 			}
@@ -142,7 +145,7 @@ func (r *replica) refusesAsSealed(p shard.Command) bool {
 }
 
 func (o *outbox) refuseAsSealed(r *replica, p shard.Command) {
-	o.next.Results = append(o.next.Results, Delivery{done: p.Done, result: fsm.Result{Refusal: fsm.SealedRefusal(r.meta().Split)}})
+	o.next.Results = append(o.next.Results, Delivery{done: p.Done, result: result.Result{Refusal: partition.SealedRefusal(r.meta().Split)}})
 }
 
 // DeriveChildren creates the children of a sealed parent as a running store would, and returns when they are durable. It does
@@ -159,9 +162,9 @@ func deriveChildren(ctx context.Context, engine store.Engine, parent uint32) err
 	if err != nil || !exists {
 		return err
 	}
-	rows := store.NewShard(engine, parent, store.NewCache(0))
+	r := store.NewShard(engine, parent, store.NewCache(0))
 	var meta *storagev1.Meta
-	if err := guard(rows, func() { meta = fsm.ReadMeta(rows) }); err != nil || meta.Seal == nil {
+	if err := guard(r, func() { meta = rows.ReadMeta(r) }); err != nil || meta.Seal == nil {
 		return err
 	}
 	if started, err := hasStarted(engine, meta.Split); err != nil || started {
@@ -172,7 +175,7 @@ func deriveChildren(ctx context.Context, engine store.Engine, parent uint32) err
 	}
 	lc := newLocalCopy(meta.Split, state.applied.index)
 	for lc.state == CopyRunning {
-		if err := cmp.Or(lc.step(engine, rows, copyPieceRows), ctx.Err()); err != nil {
+		if err := cmp.Or(lc.step(engine, r, copyPieceRows), ctx.Err()); err != nil {
 			return err
 		}
 	}

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
-
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 func TestSplitChildrenServeWithoutWaitingForATimer(t *testing.T) {
@@ -62,7 +62,7 @@ func TestSplitParentServesNothingAfterTheSeal(t *testing.T) {
 	c.do(sealSplit)
 
 	for _, o := range []*outcome{queued, atFollower} {
-		if o.Refusal == nil || o.Refusal.Code != fsm.Sealed || o.Refusal.Version != 2 {
+		if o.Refusal == nil || o.Refusal.Code != result.Sealed || o.Refusal.Version != 2 {
 			t.Errorf("a command got %+v, %v", o.Refusal, o.err)
 		}
 	}
@@ -129,7 +129,7 @@ func (c *splitCluster) corruptCopy(m *member) {
 	c.do(beginSplit)
 	c.awaitCopies(CopyComplete)
 	b := m.engine.NewBatch()
-	b.Set(store.AppendKey(nil, childOfJob(c.jobs[0]), fsm.JobKey("t", c.jobs[0])), []byte("damaged"))
+	b.Set(store.AppendKey(nil, childOfJob(c.jobs[0]), keys.Job("t", c.jobs[0])), []byte("damaged"))
 	_, err := m.engine.Commit(b, false)
 	c.must(err)
 }
@@ -286,7 +286,7 @@ func TestSplitOnAHost(t *testing.T) {
 			}
 		}
 		err := errors.Join(rig.host.Remove(t.Context(), parentShard), rig.host.Read(t.Context(), childOfJob("a"), false), rig.stopped())
-		if _, has := store.NewReader(rig.engine, childOfJob("a")).Get(fsm.JobKey("t", "a")); err != nil || !has {
+		if _, has := store.NewReader(rig.engine, childOfJob("a")).Get(keys.Job("t", "a")); err != nil || !has {
 			t.Errorf("the child has the job: %v; %v", has, err)
 		}
 	})

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -88,7 +88,7 @@ func (rig *leaseRig) must(err error) {
 	}
 }
 
-func (rig *leaseRig) do(cmd *storagev1.Command) fsm.Result {
+func (rig *leaseRig) do(cmd *storagev1.Command) result.Result {
 	rig.t.Helper()
 	ctx, cancel := context.WithTimeout(rig.t.Context(), time.Minute)
 	defer cancel()
@@ -179,9 +179,9 @@ func TestAPendingSyncExtendsTheLeasesOfEveryShard(t *testing.T) {
 		})}
 		rig.run()
 		disk.freeze(11 * time.Second)
-		rig.host.Propose(1, request("heartbeat"), func(fsm.Result, error) {})
+		rig.host.Propose(1, request("heartbeat"), func(result.Result, error) {})
 		time.Sleep(9 * time.Second)
-		rig.host.Propose(2, request("advance"), func(fsm.Result, error) {})
+		rig.host.Propose(2, request("advance"), func(result.Result, error) {})
 		synctest.Wait()
 		var stampMS, resumedMS int64
 		err := rig.host.callAndWait(t.Context(), func(c *Core, done func(error)) {

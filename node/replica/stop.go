@@ -3,7 +3,7 @@ package replica
 import (
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 )
 
 // Stop rejects all queued and future requests. Commands already in flight continue; see Idle.
@@ -30,7 +30,7 @@ func (c *Core) Abandon() []Delivery {
 	// Results of a turn that failed are not known to be on disk.
 	for i := range c.out.next.Results {
 		if d := &c.out.next.Results[i]; d.err == nil {
-			d.result, d.err = fsm.Result{}, ErrAmbiguous
+			d.result, d.err = result.Result{}, ErrAmbiguous
 		}
 	}
 	c.Stop()

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -19,14 +19,14 @@ type StoredLog struct {
 
 // OpenStoredLog returns a shard's log in source. ok is false if source has no replica of the shard, or one without rows.
 func OpenStoredLog(source store.Source, shard uint32) (l StoredLog, ok bool, err error) {
-	if _, exists, err := source.Get(rowKey(shard, fsm.KindApplied)); err != nil || !exists {
+	if _, exists, err := source.Get(rowKey(shard, keys.KindApplied)); err != nil || !exists {
 		return l, false, err
 	}
-	applied, err := loadRow(source, shard, fsm.KindApplied, decodeApplied)
+	applied, err := loadRow(source, shard, keys.KindApplied, decodeApplied)
 	if err != nil {
 		return l, false, fmt.Errorf("read the applied index of shard %d: %w", shard, err)
 	}
-	truncated, err := loadRow(source, shard, fsm.KindTruncated, decodePosition)
+	truncated, err := loadRow(source, shard, keys.KindTruncated, decodePosition)
 	if err != nil {
 		return l, false, fmt.Errorf("read the truncated index of shard %d: %w", shard, err)
 	}

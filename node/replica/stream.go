@@ -9,9 +9,10 @@ import (
 	"hash/crc32"
 	"io"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // A snapshot on the wire is a sequence of blocks, each {length u32, CRC32C of the payload u32, payload}: a header, rows,
@@ -43,12 +44,12 @@ func (r *Received) Abort() error { return r.rows.Abort() }
 
 // snapshotStart returns the first key that a snapshot replaces. It replaces all of a shard's rows after the hard
 // state.
-func snapshotStart(shard uint32) []byte { return rowKey(shard, fsm.KindHardState+1) }
+func snapshotStart(shard uint32) []byte { return rowKey(shard, keys.KindHardState+1) }
 
 // isLocal reports whether rows of the given kind are local to a store, and therefore not sent in a snapshot.
 func isLocal(kind byte) bool {
 	switch kind {
-	case fsm.KindHardState, fsm.KindConfState, fsm.KindLog, fsm.KindApplied, fsm.KindTruncated:
+	case keys.KindHardState, keys.KindConfState, keys.KindLog, keys.KindApplied, keys.KindTruncated:
 		return true
 	}
 	return false
@@ -64,11 +65,11 @@ func WriteSnapshot(w io.Writer, source store.Source, req SnapshotRequest) error 
 }
 
 func writeSnapshot(w io.Writer, source store.Source, req SnapshotRequest) error {
-	applied, err := loadRow(source, req.Shard, fsm.KindApplied, decodeApplied)
+	applied, err := loadRow(source, req.Shard, keys.KindApplied, decodeApplied)
 	if err != nil {
 		return fmt.Errorf("applied index: %w", err)
 	}
-	self, err := loadRow(source, req.Shard, fsm.KindConfState, decodeIdentity)
+	self, err := loadRow(source, req.Shard, keys.KindConfState, decodeIdentity)
 	if err != nil {
 		return fmt.Errorf("configuration: %w", err)
 	}
@@ -78,7 +79,7 @@ func writeSnapshot(w io.Writer, source store.Source, req SnapshotRequest) error 
 	// Read around the log. It can hold gigabytes, and the receiver would time out while they are skipped row by row.
 	_, end := store.Span(req.Shard)
 	rows := uint64(0)
-	for _, span := range [][2][]byte{{snapshotStart(req.Shard), rowKey(req.Shard, fsm.KindLog)}, {logKeyEnd(req.Shard), end}} {
+	for _, span := range [][2][]byte{{snapshotStart(req.Shard), rowKey(req.Shard, keys.KindLog)}, {logKeyEnd(req.Shard), end}} {
 		iter, err := source.NewIter(span[0], span[1])
 		if err != nil {
 			return err
@@ -197,9 +198,9 @@ func (r *Received) fill(in *blockReader) error {
 		kind  byte
 		value []byte
 	}{
-		{fsm.KindConfState, encodeIdentity(own)},
-		{fsm.KindApplied, encodeApplied(r.applied)},
-		{fsm.KindTruncated, encodePosition(r.applied.position)},
+		{keys.KindConfState, encodeIdentity(own)},
+		{keys.KindApplied, encodeApplied(r.applied)},
+		{keys.KindTruncated, encodePosition(r.applied.position)},
 	} {
 		if err := r.rows.Set(rowKey(r.Shard, row.kind), row.value); err != nil {
 			return err

@@ -7,10 +7,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // written is a snapshot of shard 1 with some rows, for replica 2, and the engine it is of.
@@ -169,7 +170,7 @@ func TestFailedInstallEndsTheCore(t *testing.T) {
 func TestCrashBeforeAnInstallCommitsNothing(t *testing.T) {
 	source, _ := written(t, 3)
 	b := source.NewBatch()
-	b.Set(rowKey(1, fsm.KindApplied), encodeApplied(appliedState{position: position{index: 20, term: 6}}))
+	b.Set(rowKey(1, keys.KindApplied), encodeApplied(appliedState{position: position{index: 20, term: 6}}))
 	commitNow(t, source, b)
 	var stream bytes.Buffer
 	if err := WriteSnapshot(&stream, source, SnapshotRequest{Shard: 1, To: 2, from: 1, term: 6}); err != nil {

@@ -4,9 +4,9 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
-
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // totaler is a Machine that counts events.
@@ -32,7 +32,7 @@ func (t *tally) led(term uint64) bool {
 }
 
 // applyCounting applies an entry of the given term, and counts its events if this process proposed it.
-func (a *Apply) applyCounting(index, term uint64, entry *storagev1.Entry) ([]fsm.Result, fsm.Effects) {
+func (a *Apply) applyCounting(index, term uint64, entry *storagev1.Entry) ([]result.Result, result.Effects) {
 	machine := a.replica.machine
 	counter, counts := machine.(totaler)
 	if !a.tally.led(term) || !counts {

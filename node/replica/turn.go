@@ -2,7 +2,8 @@ package replica
 
 import (
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -37,9 +38,9 @@ type Turn struct {
 
 // Delivery is an outcome to pass to a waiting caller, such as that of Propose or ReadIndex.
 type Delivery struct {
-	done   func(fsm.Result, error)
+	done   func(result.Result, error)
 	read   func(error)
-	result fsm.Result
+	result result.Result
 	err    error
 }
 
@@ -79,7 +80,7 @@ type Event struct {
 	Kind    EventKind
 	Shard   uint32
 	Term    uint64
-	Effects *fsm.Effects
+	Effects *result.Effects
 
 	WasEstablished bool
 

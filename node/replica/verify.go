@@ -3,7 +3,7 @@ package replica
 import (
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -47,7 +47,7 @@ func (h *Host) passVerifies(turn Turn) error {
 
 // AppliedAt returns the applied index stored in a shard's rows, and the hash chain at that index.
 func AppliedAt(rows store.Source, shard uint32) (index, chain uint64, err error) {
-	applied, err := loadRow(rows, shard, fsm.KindApplied, decodeApplied)
+	applied, err := loadRow(rows, shard, keys.KindApplied, decodeApplied)
 	if err != nil {
 		return 0, 0, fmt.Errorf("read applied index of shard %d: %w", shard, err)
 	}

@@ -5,12 +5,14 @@ import (
 	"log/slog"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // look is what one replica saw at a Verify.
@@ -143,8 +145,8 @@ func (c *trio) look(i int, v Verify) {
 		c.t.Fatal(err)
 	}
 	r := store.NewReader(snap, v.Shard)
-	l.sum, l.rows = fsm.Digest(r)
-	fsm.Check(r, func(v fsm.Violation) { l.violations = append(l.violations, v.String()) })
+	l.sum, l.rows = check.Digest(r)
+	check.Shard(r, func(v check.Violation) { l.violations = append(l.violations, v.String()) })
 	if err := r.Err(); err != nil {
 		c.t.Fatal(err)
 	}
@@ -157,7 +159,7 @@ func (c *trio) look(i int, v Verify) {
 func (c *trio) do(cmd *storagev1.Command) {
 	c.t.Helper()
 	answered := false
-	c.cores[0].Propose(shard.Command{Shard: 1, Command: cmd, Done: func(r fsm.Result, err error) {
+	c.cores[0].Propose(shard.Command{Shard: 1, Command: cmd, Done: func(r result.Result, err error) {
 		answered = true
 		if err != nil || r.Refusal != nil {
 			c.t.Fatalf("%v, %+v", err, r.Refusal)
@@ -227,7 +229,7 @@ func TestReplicasVerifyAtOneIndex(t *testing.T) {
 	}
 
 	b := c.engines[1].NewBatch()
-	b.Delete(store.AppendKey(nil, 1, fsm.JobKey("t", "job-3")))
+	b.Delete(store.AppendKey(nil, 1, keys.Job("t", "job-3")))
 	if _, err := c.engines[1].Commit(b, false); err != nil {
 		t.Fatal(err)
 	}

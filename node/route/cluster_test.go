@@ -14,13 +14,12 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/replica"
-
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // cluster is several nodes with fake hosts and dispatchers that call each other over HTTP, in a synctest bubble.
@@ -143,7 +142,7 @@ func (n *node) Propose(ctx context.Context, cmds []shard.Command, _ bool) []shar
 			out[i].Err = &replica.NotLeaderError{Shard: c.Shard, Term: 3, Store: n.hint}
 			continue
 		}
-		out[i].Result = fsm.Result{ExecutionID: n.store + "/" + c.Command.RequestId, Items: []fsm.Item{{FirstMS: int64(i)}}}
+		out[i].Result = result.Result{ExecutionID: n.store + "/" + c.Command.RequestId, Items: []result.Item{{FirstMS: int64(i)}}}
 	}
 	return out
 }

@@ -4,9 +4,8 @@ import (
 	"context"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // successor has taken over a shard in which a claim already has leases, and responds to its polls with them.

@@ -7,12 +7,11 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
-
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // Local gives access to this node's replicas and dispatcher. Its methods must be safe for concurrent use.
@@ -28,7 +27,7 @@ type Local interface {
 	Release(leases []*storagev1.Execution)
 	// View is shard.Viewer's View on this node's own replica. It fails if the node has no replica of the shard, or one that
 	// has never received its data.
-	View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error
+	View(ctx context.Context, shard uint32, stale bool, fn func(rows.Reader) error) error
 }
 
 // proposeLocally is Local.Propose in a span of its own.

@@ -15,16 +15,15 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/internal/peerrpc"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
-	"github.com/carillon-scheduler/carillon/proto/codec"
-
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/proto/codec"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // Member serves the membership and administration calls, which this package only transports. Its methods must be safe for

@@ -7,17 +7,15 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/server/homes"
-
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // itinerary is the order in which a claim visits the leaders, and its part in its worker's stay. See package homes.
 type itinerary struct {
-	claim homes.Claim
-	start homes.Start
-	grant homes.Grant
+	claim homeClaim
+	start homeStart
+	grant homeGrant
 }
 
 // order returns the distinct leaders for which ok is true, starting with the home. leaders has an element for each shard.
@@ -43,7 +41,7 @@ func (it *itinerary) positionOf(leaders []string, store string) int {
 // fillFromHome is fill as a part of the worker's stay.
 func (f *pollCall) fillFromHome() error {
 	p, it := f.p, &f.itinerary
-	it.claim = homes.Claim{Worker: homes.WorkerOf(f.req.Worker, f.req.Queues), Max: f.req.Max}
+	it.claim = homeClaim{Worker: homeWorkerOf(f.req.Worker, f.req.Queues), Max: f.req.Max}
 	it.start = p.homes.Begin(it.claim, max(1, len(p.cfg.Leaders())), p.env.Now())
 	err := f.fill()
 	p.homes.End(it.claim, it.start, it.grant, p.env.Now())
@@ -59,7 +57,7 @@ func (f *pollCall) fillFromHome() error {
 // noteGrant records the first leader that grants leases to the call.
 func (f *pollCall) noteGrant(store string, leases int) {
 	if it := &f.itinerary; leases > 0 && it.grant.Leases == 0 {
-		it.grant = homes.Grant{Store: store, At: it.positionOf(f.p.cfg.Leaders(), store), Leases: leases}
+		it.grant = homeGrant{Store: store, At: it.positionOf(f.p.cfg.Leaders(), store), Leases: leases}
 	}
 }
 
@@ -103,7 +101,7 @@ func (p *Poller) pollContext(caller context.Context, wait time.Duration) (contex
 // adopt makes this node the home of a worker whose forwarded poll has got leases here.
 func (p *Poller) adopt(req *clusterv1.PollRequest, leases int) {
 	if leases > 0 && !req.Continued {
-		claim := homes.Claim{Worker: homes.WorkerOf(req.Worker, req.Queues), Max: int(req.Max)}
-		p.homes.Adopt(claim, homes.Grant{Store: p.self, At: int(req.Position), Leases: leases}, p.env.Now())
+		claim := homeClaim{Worker: homeWorkerOf(req.Worker, req.Queues), Max: int(req.Max)}
+		p.homes.Adopt(claim, homeGrant{Store: p.self, At: int(req.Position), Leases: leases}, p.env.Now())
 	}
 }

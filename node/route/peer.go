@@ -13,8 +13,8 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // peer is the connection to another node: its address, a limit on concurrent calls, and a circuit breaker. Its methods are

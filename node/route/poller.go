@@ -11,13 +11,12 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/server/homes"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
-
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // PollerConfig configures a Poller.
@@ -52,7 +51,7 @@ type Poller struct {
 	hints    *hints
 	claims   claims
 	releases releases
-	homes    homes.Table
+	homes    homeTable
 	waiting  waitingPolls
 	// remoteWaits counts the polls that wait at other nodes.
 	remoteWaits atomic.Int64
@@ -173,9 +172,9 @@ func pollError(err error) error {
 	case errors.Is(err, dispatch.ErrTooManyPolls):
 		return &shard.Overloaded{Reason: err.Error(), RetryAfter: overloadRetryAfter}
 	case errors.Is(err, dispatch.ErrClaimInUse):
-		return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.AlreadyExists, Field: "claim_id", Message: err.Error()}}
+		return &shard.Refused{Refusal: &result.Refusal{Code: result.AlreadyExists, Field: "claim_id", Message: err.Error()}}
 	case errors.Is(err, dispatch.ErrInvalidPoll):
-		return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.InvalidArgument, Message: err.Error()}}
+		return &shard.Refused{Refusal: &result.Refusal{Code: result.InvalidArgument, Message: err.Error()}}
 	}
 	return apiError(err, true)
 }

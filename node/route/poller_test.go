@@ -17,15 +17,13 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/server/homes"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
-	"github.com/carillon-scheduler/carillon/proto/codec"
-
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/proto/codec"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 func poll(claim string, most int, wait time.Duration) backend.PollRequest {
@@ -678,7 +676,7 @@ func TestNodesGiveAsManyTurnsAsTheyLeadShards(t *testing.T) {
 			n.work.addQuietly(uint32(i+1), "q", 1000)
 		}
 		got := map[string]int{}
-		for i := range 8 * homes.MaxClaims {
+		for i := range 8 * MaxHomeClaims {
 			a.poller.hints.visit("c", []string{"q"})
 			leases, err := a.poller.Poll(t.Context(), poll(fmt.Sprint("c", i), 1, time.Second))
 			if err != nil || len(leases) != 1 {
@@ -686,7 +684,7 @@ func TestNodesGiveAsManyTurnsAsTheyLeadShards(t *testing.T) {
 			}
 			got[strings.Split(leases[0].JobId, ":")[1]]++
 		}
-		if got["a"] != 3*homes.MaxClaims || got["b"] != 2*homes.MaxClaims {
+		if got["a"] != 3*MaxHomeClaims || got["b"] != 2*MaxHomeClaims {
 			t.Errorf("claims in one circuit: %v", got)
 		}
 	})

@@ -12,13 +12,15 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
-	"github.com/carillon-scheduler/carillon/store"
-
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // leader is a node's dispatcher over a real state machine of the one shard that it leads: a log that commits at once.
@@ -76,7 +78,7 @@ func (l *leader) run(ctx context.Context) error {
 	rows := store.NewShard(l.engine, l.shard, store.NewCache(1<<20))
 	machine := fsm.Open(l.shard, rows)
 	index := uint64(0)
-	apply := func(cmds []*storagev1.Command) ([]fsm.Result, fsm.Effects, error) {
+	apply := func(cmds []*storagev1.Command) ([]result.Result, result.Effects, error) {
 		index++
 		results, effects := machine.Apply(rows, index, &storagev1.Entry{Term: 1, StampMs: l.Now(), Commands: cmds})
 		batch := l.engine.NewBatch()
@@ -89,7 +91,7 @@ func (l *leader) run(ctx context.Context) error {
 	}
 	l.dispatcher.Takeover(l.shard, 1)
 	_, effects, err := apply([]*storagev1.Command{
-		{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: l.store}}, {RaiseLevel: &storagev1.RaiseLevel{Level: fsm.MaxLevel}},
+		{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: l.store}}, {RaiseLevel: &storagev1.RaiseLevel{Level: bound.MaxLevel}},
 	})
 	l.dispatcher.Applied(l.shard, &effects)
 	for err == nil {
@@ -106,7 +108,7 @@ func (l *leader) run(ctx context.Context) error {
 		for i, p := range batch {
 			cmds[i] = p.Command
 		}
-		var results []fsm.Result
+		var results []result.Result
 		if results, effects, err = apply(cmds); err != nil {
 			return err
 		}
@@ -138,7 +140,7 @@ func (l *leader) create(t *testing.T, from, n int) {
 		})
 	}
 	done := make(chan error, 1)
-	l.ProposeAll([]shard.Command{{Shard: l.shard, Command: &storagev1.Command{CreateJobs: cmd}, Done: func(res fsm.Result, err error) {
+	l.ProposeAll([]shard.Command{{Shard: l.shard, Command: &storagev1.Command{CreateJobs: cmd}, Done: func(res result.Result, err error) {
 		if err == nil && (res.Refusal != nil || res.Items[0].Refusal != nil) {
 			err = fmt.Errorf("refused: %v %v", res.Refusal, res.Items)
 		}
@@ -150,7 +152,7 @@ func (l *leader) create(t *testing.T, from, n int) {
 }
 
 // leased is how many leases stand in the rows.
-func (l *leader) leased() int { return l.count(fsm.KindLeased) }
+func (l *leader) leased() int { return l.count(keys.KindLeased) }
 
 // count is the number of rows of a kind.
 func (l *leader) count(kind byte) (n int) {
@@ -202,7 +204,7 @@ func TestTheByteLimitSpansLeaders(t *testing.T) {
 		for _, l := range leaders {
 			l.payloadBytes = 99 << 10
 			l.create(t, 0, each)
-			for l.count(fsm.KindReady) < each {
+			for l.count(keys.KindReady) < each {
 				time.Sleep(time.Millisecond)
 			}
 		}

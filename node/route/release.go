@@ -8,11 +8,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // releases queues, by store, the leases to release on other nodes.
@@ -72,9 +72,9 @@ func (p *Poller) loadTemplates(ctx context.Context, local Local, leases []*stora
 	}
 	for _, shard := range slices.Sorted(maps.Keys(byShard)) {
 		// A stale read is enough: if this node leads the shard, it has applied every lease that its dispatcher counts.
-		err := local.View(ctx, shard, true, func(rows fsm.Reader) error {
+		err := local.View(ctx, shard, true, func(rows rows.Reader) error {
 			for _, e := range byShard[shard] {
-				if value, live := rows.Get(fsm.LeasedKey(e.Fencing)); live {
+				if value, live := rows.Get(keys.Leased(e.Fencing)); live {
 					var stored storagev1.Execution
 					if err := stored.UnmarshalVT(value); err != nil {
 						return err

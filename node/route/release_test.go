@@ -7,8 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -65,12 +64,12 @@ func TestLeasesUnderWayWhenTheStopBeginsAreGivenBack(t *testing.T) {
 // withLease is a node whose rows hold one lease, under every key.
 type withLease struct {
 	*node
-	fsm.Reader
+	rows.Reader
 	row      []byte
 	released chan *storagev1.Execution
 }
 
-func (w withLease) View(_ context.Context, _ uint32, _ bool, fn func(fsm.Reader) error) error {
+func (w withLease) View(_ context.Context, _ uint32, _ bool, fn func(rows.Reader) error) error {
 	return fn(w)
 }
 func (w withLease) Get([]byte) ([]byte, bool)             { return w.row, true }

@@ -3,11 +3,10 @@ package route
 import (
 	"errors"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/replica"
-
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // encodeOutcome returns the wire form of a command's outcome. The errors are those of Local.Propose.
@@ -30,7 +29,7 @@ func decodeOutcome(o *clusterv1.Outcome) shard.Outcome {
 }
 
 // encodeResult returns the wire form of r, which shares memory with r.
-func encodeResult(r *fsm.Result) *clusterv1.Result {
+func encodeResult(r *result.Result) *clusterv1.Result {
 	out := &clusterv1.Result{
 		Refusal: encodeRefusal(r.Refusal), Job: r.Job, ExecutionId: r.ExecutionID, Leases: r.Leases, Task: r.Task,
 		Fired: int64(r.Fired), MoreDue: r.MoreDue, NextDueMs: r.NextDueMS, Removed: int64(r.Removed), More: r.More, Put: r.Put,
@@ -53,17 +52,17 @@ func encodeResult(r *fsm.Result) *clusterv1.Result {
 	return out
 }
 
-func decodeResult(r *clusterv1.Result) fsm.Result {
-	out := fsm.Result{
+func decodeResult(r *clusterv1.Result) result.Result {
+	out := result.Result{
 		Refusal: decodeRefusal(r.Refusal), Job: r.Job, ExecutionID: r.ExecutionId, Leases: r.Leases, Task: r.Task,
 		Fired: int(r.Fired), MoreDue: r.MoreDue, NextDueMS: r.NextDueMs, Removed: int(r.Removed), More: r.More, Put: r.Put,
 	}
 	if len(r.Items) == 0 {
 		return out
 	}
-	out.Items = make([]fsm.Item, len(r.Items))
+	out.Items = make([]result.Item, len(r.Items))
 	for i, item := range r.Items {
-		out.Items[i] = fsm.Item{
+		out.Items[i] = result.Item{
 			Refusal: decodeRefusal(item.Refusal), Incarnation: item.Incarnation, CreatedMS: item.CreatedMs,
 			FirstMS: item.FirstMs, Duplicate: item.Duplicate, DeadlineMS: item.DeadlineMs,
 			CancelRequested: item.CancelRequested, State: item.State, Grants: item.Grants, Taken: item.Taken,
@@ -75,7 +74,7 @@ func decodeResult(r *clusterv1.Result) fsm.Result {
 	return out
 }
 
-func encodeRefusal(r *fsm.Refusal) *clusterv1.Refusal {
+func encodeRefusal(r *result.Refusal) *clusterv1.Refusal {
 	if r == nil {
 		return nil
 	}
@@ -84,11 +83,11 @@ func encodeRefusal(r *fsm.Refusal) *clusterv1.Refusal {
 	}
 }
 
-func decodeRefusal(r *clusterv1.Refusal) *fsm.Refusal {
+func decodeRefusal(r *clusterv1.Refusal) *result.Refusal {
 	if r == nil {
 		return nil
 	}
-	return &fsm.Refusal{Code: fsm.Code(r.Code), Message: r.Message, Field: r.Field, Fields: r.Fields, Version: r.Version}
+	return &result.Refusal{Code: result.Code(r.Code), Message: r.Message, Field: r.Field, Fields: r.Fields, Version: r.Version}
 }
 
 // failureKinds maps the sentinel errors of package replica to their wire form.

@@ -10,14 +10,13 @@ import (
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	"github.com/carillon-scheduler/carillon/proto/codec"
-
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/proto/codec"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // carried is what arrives of an outcome.
@@ -34,7 +33,7 @@ func carried(t interface{ Fatal(...any) }, o shard.Outcome) shard.Outcome {
 }
 
 // same says in which fields two results differ; no items and nil items are the same.
-func same(a, b fsm.Result) error {
+func same(a, b result.Result) error {
 	va, vb := reflect.ValueOf(a), reflect.ValueOf(b)
 	for i := range va.NumField() {
 		x, y := va.Field(i), vb.Field(i)
@@ -52,8 +51,8 @@ func equal(x, y any) bool {
 	switch x := x.(type) {
 	case proto.Message:
 		return proto.Equal(x, y.(proto.Message))
-	case []fsm.Item:
-		return slices.EqualFunc(x, y.([]fsm.Item), func(a, b fsm.Item) bool {
+	case []result.Item:
+		return slices.EqualFunc(x, y.([]result.Item), func(a, b result.Item) bool {
 			same := proto.Equal(a.Grants, b.Grants) && proto.Equal(a.Taken, b.Taken) && proto.Equal(a.Undeleted, b.Undeleted)
 			a.Grants, b.Grants, a.Taken, b.Taken, a.Undeleted, b.Undeleted = nil, nil, nil, nil, nil, nil
 			same = same && proto.Equal(a.Notes, b.Notes) && proto.Equal(a.Entry, b.Entry)
@@ -131,9 +130,9 @@ func fill(t *testing.T, v reflect.Value) {
 	}
 }
 
-// TestEveryFieldOfAResultTravels fails when fsm.Result, Item or Refusal gains a field that the codec does not know.
+// TestEveryFieldOfAResultTravels fails when result.Result, Item or Refusal gains a field that the codec does not know.
 func TestEveryFieldOfAResultTravels(t *testing.T) {
-	var full fsm.Result
+	var full result.Result
 	fill(t, reflect.ValueOf(&full).Elem())
 	got := carried(t, shard.Outcome{Result: full})
 	if got.Err != nil {
@@ -146,20 +145,20 @@ func TestEveryFieldOfAResultTravels(t *testing.T) {
 
 func TestAnyResultTravels(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
-		refusal := rapid.Custom(func(t *rapid.T) *fsm.Refusal {
-			return &fsm.Refusal{
-				Code: fsm.Code(rapid.IntRange(0, int(fsm.Moved)).Draw(t, "code")), Message: rapid.String().Draw(t, "message"),
+		refusal := rapid.Custom(func(t *rapid.T) *result.Refusal {
+			return &result.Refusal{
+				Code: result.Code(rapid.IntRange(0, int(result.Moved)).Draw(t, "code")), Message: rapid.String().Draw(t, "message"),
 				Field: rapid.String().Draw(t, "field"), Version: rapid.Uint64().Draw(t, "version"),
 				Fields: rapid.SliceOfN(rapid.String(), 1, 3).Draw(t, "fields"),
 			}
 		})
-		result := fsm.Result{
-			Refusal: rapid.OneOf(rapid.Just[*fsm.Refusal](nil), refusal).Draw(t, "refusal"), ExecutionID: rapid.String().Draw(t, "id"),
+		result := result.Result{
+			Refusal: rapid.OneOf(rapid.Just[*result.Refusal](nil), refusal).Draw(t, "refusal"), ExecutionID: rapid.String().Draw(t, "id"),
 			Fired: rapid.IntRange(0, 1<<40).Draw(t, "fired"), MoreDue: rapid.Bool().Draw(t, "more due"),
 			Removed: rapid.IntRange(0, 1<<40).Draw(t, "removed"), More: rapid.Bool().Draw(t, "more"),
-			Items: rapid.SliceOf(rapid.Custom(func(t *rapid.T) fsm.Item {
-				return fsm.Item{
-					Refusal:     rapid.OneOf(rapid.Just[*fsm.Refusal](nil), refusal).Draw(t, "refusal"),
+			Items: rapid.SliceOf(rapid.Custom(func(t *rapid.T) result.Item {
+				return result.Item{
+					Refusal:     rapid.OneOf(rapid.Just[*result.Refusal](nil), refusal).Draw(t, "refusal"),
 					Incarnation: rapid.Uint64().Draw(t, "incarnation"), CreatedMS: rapid.Int64().Draw(t, "created"),
 					FirstMS: rapid.Int64().Draw(t, "first"), Duplicate: rapid.Bool().Draw(t, "duplicate"),
 					DeadlineMS: rapid.Int64().Draw(t, "deadline"), CancelRequested: rapid.Bool().Draw(t, "cancel"),
@@ -186,17 +185,17 @@ func TestAnyResultTravels(t *testing.T) {
 
 // TestRefusalCodesArePinned: the numbers are on the wire, between nodes of two versions.
 func TestRefusalCodesArePinned(t *testing.T) {
-	for code, want := range map[fsm.Code]clusterv1.RefusalCode{
-		fsm.OK:                 clusterv1.RefusalCode_REFUSAL_CODE_UNSPECIFIED,
-		fsm.InvalidArgument:    clusterv1.RefusalCode_REFUSAL_CODE_INVALID_ARGUMENT,
-		fsm.NotFound:           clusterv1.RefusalCode_REFUSAL_CODE_NOT_FOUND,
-		fsm.AlreadyExists:      clusterv1.RefusalCode_REFUSAL_CODE_ALREADY_EXISTS,
-		fsm.Aborted:            clusterv1.RefusalCode_REFUSAL_CODE_ABORTED,
-		fsm.FailedPrecondition: clusterv1.RefusalCode_REFUSAL_CODE_FAILED_PRECONDITION,
-		fsm.ResourceExhausted:  clusterv1.RefusalCode_REFUSAL_CODE_RESOURCE_EXHAUSTED,
-		fsm.Sealed:             clusterv1.RefusalCode_REFUSAL_CODE_SEALED,
-		fsm.StaleTerm:          clusterv1.RefusalCode_REFUSAL_CODE_STALE_TERM,
-		fsm.Moved:              clusterv1.RefusalCode_REFUSAL_CODE_MOVED,
+	for code, want := range map[result.Code]clusterv1.RefusalCode{
+		result.OK:                 clusterv1.RefusalCode_REFUSAL_CODE_UNSPECIFIED,
+		result.InvalidArgument:    clusterv1.RefusalCode_REFUSAL_CODE_INVALID_ARGUMENT,
+		result.NotFound:           clusterv1.RefusalCode_REFUSAL_CODE_NOT_FOUND,
+		result.AlreadyExists:      clusterv1.RefusalCode_REFUSAL_CODE_ALREADY_EXISTS,
+		result.Aborted:            clusterv1.RefusalCode_REFUSAL_CODE_ABORTED,
+		result.FailedPrecondition: clusterv1.RefusalCode_REFUSAL_CODE_FAILED_PRECONDITION,
+		result.ResourceExhausted:  clusterv1.RefusalCode_REFUSAL_CODE_RESOURCE_EXHAUSTED,
+		result.Sealed:             clusterv1.RefusalCode_REFUSAL_CODE_SEALED,
+		result.StaleTerm:          clusterv1.RefusalCode_REFUSAL_CODE_STALE_TERM,
+		result.Moved:              clusterv1.RefusalCode_REFUSAL_CODE_MOVED,
 	} {
 		if clusterv1.RefusalCode(code) != want {
 			t.Errorf("code %d is %v on the wire", code, want)
@@ -227,7 +226,7 @@ func TestErrorsTravel(t *testing.T) {
 
 // FuzzOutcome: whatever comes is decoded or refused, and what was decoded once is the same when it is carried again.
 func FuzzOutcome(f *testing.F) {
-	full := shard.Outcome{Result: fsm.Result{Refusal: &fsm.Refusal{Code: fsm.Moved, Fields: []string{"a"}}, Items: make([]fsm.Item, 2)}}
+	full := shard.Outcome{Result: result.Result{Refusal: &result.Refusal{Code: result.Moved, Fields: []string{"a"}}, Items: make([]result.Item, 2)}}
 	for _, o := range []shard.Outcome{full, {Err: &replica.NotLeaderError{Shard: 1, Store: "s"}}, {Err: replica.ErrAmbiguous}} {
 		data, err := codec.Proto{}.Marshal(encodeOutcome(&o))
 		if err != nil {

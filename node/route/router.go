@@ -10,12 +10,11 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	"github.com/carillon-scheduler/carillon/store"
-
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // Router sends commands to the leaders of their shards, and makes the other calls to a given store. It keeps a circuit
@@ -338,7 +337,7 @@ func all(n int, err error) []shard.Outcome { return slices.Repeat([]shard.Outcom
 // redirect returns the store to try after a command had no effect at store. It returns "" if there is no better store, or if
 // the command may have had an effect.
 func (r *Router) redirect(store string, shardID uint32, out *shard.Outcome) string {
-	if out.Err == nil && (out.Result.Refusal == nil || out.Result.Refusal.Code != fsm.StaleTerm) {
+	if out.Err == nil && (out.Result.Refusal == nil || out.Result.Refusal.Code != result.StaleTerm) {
 		return ""
 	}
 	var notLeader *replica.NotLeaderError
@@ -366,7 +365,7 @@ func (r *Router) apiOutcome(store string, out shard.Outcome) shard.Outcome {
 	switch {
 	case out.Err != nil:
 		out.Err = apiError(out.Err, store == r.cfg.Self)
-	case out.Result.Refusal != nil && out.Result.Refusal.Code == fsm.StaleTerm:
+	case out.Result.Refusal != nil && out.Result.Refusal.Code == result.StaleTerm:
 		return shard.Outcome{Err: &shard.Unavailable{Reason: "the shard's leader has changed", RetryAfter: retryAfter}}
 	}
 	return out
@@ -398,7 +397,7 @@ func apiError(err error, here bool) error {
 	case errors.Is(err, replica.ErrStopped):
 		return &shard.Unavailable{Reason: "the node is stopping", RetryAfter: stoppedRetryAfter}
 	case errors.Is(err, replica.ErrTooLarge):
-		return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.InvalidArgument, Message: err.Error()}}
+		return &shard.Refused{Refusal: &result.Refusal{Code: result.InvalidArgument, Message: err.Error()}}
 	}
 	return err
 }

@@ -10,12 +10,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/replica"
-
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // unavailable checks that err says so.
@@ -90,14 +89,14 @@ func TestAStaleTermIsTriedAtTheNewLeader(t *testing.T) {
 		c.believe(1, "b")
 		c.nodes["b"].propose = func(context.Context, []shard.Command) []shard.Outcome {
 			c.believe(1, "c")
-			return []shard.Outcome{{Result: fsm.Result{Refusal: &fsm.Refusal{Code: fsm.StaleTerm}}}}
+			return []shard.Outcome{{Result: result.Result{Refusal: &result.Refusal{Code: result.StaleTerm}}}}
 		}
 		if res, err := doOne(t.Context(), c.nodes["a"].router, commands(1, 1)[0].Command); err != nil || res.ExecutionID != "c/1-0" {
 			t.Fatalf("%+v, %v", res, err)
 		}
 		c.believe(1, "b")
 		c.nodes["b"].propose = func(context.Context, []shard.Command) []shard.Outcome {
-			return []shard.Outcome{{Result: fsm.Result{Refusal: &fsm.Refusal{Code: fsm.StaleTerm}}}}
+			return []shard.Outcome{{Result: result.Result{Refusal: &result.Refusal{Code: result.StaleTerm}}}}
 		}
 		_, err := doOne(t.Context(), c.nodes["a"].router, commands(1, 1)[0].Command)
 		unavailable(t, err, false)
@@ -216,7 +215,7 @@ func TestAShardThatStandsStillDoesNotHideTheOthers(t *testing.T) {
 		c.lead(2, "b")
 		c.nodes["b"].propose = func(ctx context.Context, cmds []shard.Command) []shard.Outcome {
 			<-ctx.Done()
-			return []shard.Outcome{{Result: fsm.Result{ExecutionID: "done"}}, {Err: replica.ErrAmbiguous}}
+			return []shard.Outcome{{Result: result.Result{ExecutionID: "done"}}, {Err: replica.ErrAmbiguous}}
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 400*time.Millisecond)
 		defer cancel()
@@ -368,7 +367,7 @@ func (timeoutError) Timeout() bool   { return true }
 func (timeoutError) Temporary() bool { return true }
 
 // doOne sends a command to shard 1.
-func doOne(ctx context.Context, r *Router, cmd *storagev1.Command) (fsm.Result, error) {
+func doOne(ctx context.Context, r *Router, cmd *storagev1.Command) (result.Result, error) {
 	out := r.DoAll(ctx, []shard.Command{{Shard: 1, Command: cmd}})[0]
 	return out.Result, out.Err
 }

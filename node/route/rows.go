@@ -12,20 +12,18 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	"github.com/carillon-scheduler/carillon/internal/api/staleness"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/regroup"
-	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
-
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // View calls fn once with a consistent snapshot of a shard, read from the first of stores that responds. Unless stale is
 // set, the snapshot includes every write acknowledged before the call. Each read must complete within 2 s, and the whole
 // call within 2 minutes. Errors are those of package shard, or the one that fn returns.
-func (r *Router) View(ctx context.Context, shardID uint32, stale bool, stores []string, fn func(fsm.Reader) error) error {
+func (r *Router) View(ctx context.Context, shardID uint32, stale bool, stores []string, fn func(rows.Reader) error) error {
 	var err error = &shard.Unavailable{Reason: fmt.Sprintf("no store with a replica of shard %d is known", shardID), RetryAfter: retryAfter}
 	callerErr := ctx.Err
 	for _, store := range stores {
@@ -67,8 +65,8 @@ func (r *Router) View(ctx context.Context, shardID uint32, stale bool, stores []
 	return err
 }
 
-// rows is an fsm.Reader for a snapshot on another node. After an error, reads find nothing and close returns the error.
-type rows struct {
+// remoteRows is an rows.Reader for a snapshot on another node. After an error, reads find nothing and close returns the error.
+type remoteRows struct {
 	stream clusterv1connect.NodeServiceRowsClientStream
 	// watchdog cancels the call when no response has arrived for attemptTimeout.
 	watchdog *time.Timer
@@ -79,14 +77,14 @@ type rows struct {
 	age       staleness.Age
 }
 
-var _ fsm.Reader = (*rows)(nil)
+var _ rows.Reader = (*remoteRows)(nil)
 
-func openRows(ctx context.Context, client clusterv1connect.NodeServiceClient, watchdog *time.Timer, open *clusterv1.RowsOpen) (*rows, error) {
+func openRows(ctx context.Context, client clusterv1connect.NodeServiceClient, watchdog *time.Timer, open *clusterv1.RowsOpen) (*remoteRows, error) {
 	stream, err := client.Rows(ctx)
 	if err != nil {
 		return nil, err
 	}
-	r := &rows{stream: stream, watchdog: watchdog, age: staleness.Unknown}
+	r := &remoteRows{stream: stream, watchdog: watchdog, age: staleness.Unknown}
 	res := r.ask(&clusterv1.RowsRequest{Question: &clusterv1.RowsRequest_Open{Open: open}})
 	if r.err != nil {
 		return nil, errors.Join(r.err, r.stream.Close())
@@ -98,10 +96,10 @@ func openRows(ctx context.Context, client clusterv1connect.NodeServiceClient, wa
 }
 
 // Staleness returns the age that the snapshot had when it was opened.
-func (r *rows) Staleness() staleness.Age { return r.age }
+func (r *remoteRows) Staleness() staleness.Age { return r.age }
 
 // ask sends one request and returns its response, or nil after an error.
-func (r *rows) ask(q *clusterv1.RowsRequest) *clusterv1.RowsResponse {
+func (r *remoteRows) ask(q *clusterv1.RowsRequest) *clusterv1.RowsResponse {
 	if r.err == nil && r.callerErr != nil {
 		r.err = r.callerErr()
 	}
@@ -123,7 +121,7 @@ func (r *rows) ask(q *clusterv1.RowsRequest) *clusterv1.RowsResponse {
 }
 
 // Get returns the value of a row.
-func (r *rows) Get(key []byte) (value []byte, ok bool) {
+func (r *remoteRows) Get(key []byte) (value []byte, ok bool) {
 	res := r.ask(&clusterv1.RowsRequest{Question: &clusterv1.RowsRequest_Get{Get: key}})
 	if len(res.GetRows()) == 0 {
 		return nil, false
@@ -132,7 +130,7 @@ func (r *rows) Get(key []byte) (value []byte, ok bool) {
 }
 
 // Scan calls fn for the rows in [start, end) in key order until it returns false; a nil end is the end of the shard.
-func (r *rows) Scan(start, end []byte, fn func(key, value []byte) bool) {
+func (r *remoteRows) Scan(start, end []byte, fn func(key, value []byte) bool) {
 	if end != nil && bytes.Compare(start, end) >= 0 {
 		return
 	}
@@ -153,7 +151,7 @@ func (r *rows) Scan(start, end []byte, fn func(key, value []byte) bool) {
 }
 
 // close ends the call and returns its first error.
-func (r *rows) close() error {
+func (r *remoteRows) close() error {
 	if r.err == nil {
 		r.err = r.stream.CloseSend()
 	}
@@ -206,7 +204,7 @@ func (s *server) Rows(ctx context.Context, stream clusterv1connect.NodeServiceRo
 		return err
 	}
 	var callErr error
-	err = local.View(ctx, open.Shard, open.Stale, regroup.UnlessSealed(func(r fsm.Reader) error {
+	err = local.View(ctx, open.Shard, open.Stale, shard.UnlessSealed(func(r rows.Reader) error {
 		callErr = serveReads(r, stream)
 		return nil
 	}))
@@ -229,7 +227,7 @@ func rowsCode(err error) connect.Code {
 }
 
 // serveReads responds to read requests until the caller closes the stream.
-func serveReads(r fsm.Reader, stream clusterv1connect.NodeServiceRowsServerStream) error {
+func serveReads(r rows.Reader, stream clusterv1connect.NodeServiceRowsServerStream) error {
 	res := &clusterv1.RowsResponse{} // The first response confirms that the snapshot is open.
 	if age := staleness.Of(r); !age.IsUnknown {
 		res.StalenessNs = new(age.Duration.Nanoseconds())
@@ -256,7 +254,7 @@ func serveReads(r fsm.Reader, stream clusterv1connect.NodeServiceRowsServerStrea
 	}
 }
 
-func rowOf(r fsm.Reader, key []byte) *clusterv1.RowsResponse {
+func rowOf(r rows.Reader, key []byte) *clusterv1.RowsResponse {
 	res := &clusterv1.RowsResponse{}
 	if value, ok := r.Get(key); ok {
 		res.Rows = []*clusterv1.Row{{Key: key, Value: value}}
@@ -264,7 +262,7 @@ func rowOf(r fsm.Reader, key []byte) *clusterv1.RowsResponse {
 	return res
 }
 
-func pageOf(r fsm.Reader, scan *clusterv1.RowsScan) *clusterv1.RowsResponse {
+func pageOf(r rows.Reader, scan *clusterv1.RowsScan) *clusterv1.RowsResponse {
 	res := &clusterv1.RowsResponse{}
 	end := scan.GetEnd()
 	if len(end) == 0 {

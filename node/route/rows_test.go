@@ -11,15 +11,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/store"
-
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // View of the fake nodes: they have no rows.
-func (n *node) View(context.Context, uint32, bool, func(fsm.Reader) error) error {
+func (n *node) View(context.Context, uint32, bool, func(rows.Reader) error) error {
 	return errors.New("no rows")
 }
 
@@ -35,7 +34,7 @@ type shelf struct {
 }
 
 type stalling struct {
-	fsm.Reader
+	rows.Reader
 	until chan struct{}
 }
 
@@ -46,7 +45,7 @@ func (s stalling) Get(key []byte) ([]byte, bool) {
 	return s.Reader.Get(key)
 }
 
-func (s *shelf) View(ctx context.Context, shard uint32, _ bool, fn func(fsm.Reader) error) error {
+func (s *shelf) View(ctx context.Context, shard uint32, _ bool, fn func(rows.Reader) error) error {
 	if shard != s.shard {
 		return fmt.Errorf("no replica of shard %d", shard)
 	}
@@ -89,7 +88,7 @@ func TestRowsAreReadFromAnotherNode(t *testing.T) {
 		s, router := newShelf(t, 3000)
 		var first []byte
 		var all []string
-		err := router.View(t.Context(), 3, false, []string{"nobody", "moved", "s"}, func(r fsm.Reader) error {
+		err := router.View(t.Context(), 3, false, []string{"nobody", "moved", "s"}, func(r rows.Reader) error {
 			first, _ = r.Get([]byte("k0007"))
 			if _, ok := r.Get([]byte("k")); ok {
 				t.Error("there is a row of another shard, or of none")
@@ -130,7 +129,7 @@ func TestRowsAreReadFromAnotherNode(t *testing.T) {
 func TestRowsStayOpenWhileTheyAreRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, router := newShelf(t, 1)
-		err := router.View(t.Context(), 3, false, []string{"s"}, func(r fsm.Reader) error {
+		err := router.View(t.Context(), 3, false, []string{"s"}, func(r rows.Reader) error {
 			for began, ok := time.Now(), true; ok && time.Since(began) < rowsIdleTimeout+time.Second/2; time.Sleep(rowsIdleTimeout / 10) {
 				_, ok = r.Get([]byte("k0000"))
 			}
@@ -146,7 +145,7 @@ func TestRowsAreLetGoInSilence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, router := newShelf(t, 1)
 		began := time.Now()
-		err := router.View(t.Context(), 3, false, []string{"s"}, func(r fsm.Reader) error {
+		err := router.View(t.Context(), 3, false, []string{"s"}, func(r rows.Reader) error {
 			<-s.viewed
 			r.Get([]byte("k0000"))
 			return nil
@@ -164,7 +163,7 @@ func TestRowsOfAStalledDiskAreGivenUp(t *testing.T) {
 		patience, cancel := context.WithTimeout(t.Context(), 5*attemptTimeout)
 		defer cancel()
 		context.AfterFunc(patience, func() { close(s.stall) })
-		err := router.View(t.Context(), 3, false, []string{"s"}, func(r fsm.Reader) error {
+		err := router.View(t.Context(), 3, false, []string{"s"}, func(r rows.Reader) error {
 			r.Get([]byte("k0000"))
 			return nil
 		})
@@ -198,7 +197,7 @@ func TestRowsThatProbeAPeerKeepNoOtherCallBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		p.breaker.trip(time.Now().Add(-maxCoolDown))
-		if err := router.View(t.Context(), 3, false, []string{"s"}, func(fsm.Reader) error {
+		if err := router.View(t.Context(), 3, false, []string{"s"}, func(rows.Reader) error {
 			return p.call(t.Context(), func(context.Context) error { return nil })
 		}); err != nil {
 			t.Error(err)
@@ -211,22 +210,22 @@ func TestRowsThatCannotBeRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, router := newShelf(t, 10)
 		mine := errors.New("mine")
-		if err := router.View(t.Context(), 3, false, []string{"s"}, func(fsm.Reader) error { return mine }); !errors.Is(err, mine) {
+		if err := router.View(t.Context(), 3, false, []string{"s"}, func(rows.Reader) error { return mine }); !errors.Is(err, mine) {
 			t.Errorf("%v", err)
 		}
 		<-s.viewed
 		called := false
-		err := router.View(t.Context(), 9, false, []string{"s"}, func(fsm.Reader) error { called = true; return nil })
+		err := router.View(t.Context(), 9, false, []string{"s"}, func(rows.Reader) error { called = true; return nil })
 		var unavailable *shard.Unavailable
 		if !errors.As(err, &unavailable) || unavailable.Ambiguous || !strings.Contains(err.Error(), "no replica of shard 9") || called {
 			t.Errorf("%v", err)
 		}
-		if err := router.View(t.Context(), 3, false, nil, func(fsm.Reader) error { return nil }); !errors.As(err, &unavailable) {
+		if err := router.View(t.Context(), 3, false, nil, func(rows.Reader) error { return nil }); !errors.As(err, &unavailable) {
 			t.Errorf("nobody to ask: %v", err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
-		err = router.View(ctx, 3, false, []string{"s"}, func(r fsm.Reader) error {
+		err = router.View(ctx, 3, false, []string{"s"}, func(r rows.Reader) error {
 			<-ctx.Done()
 			if _, ok := r.Get([]byte("k0001")); ok {
 				t.Error("a row came after the deadline")

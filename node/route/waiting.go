@@ -4,8 +4,8 @@ import (
 	"context"
 	"sync"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // waitingPolls indexes the polls waiting at this node by worker, so that a worker can be interrupted when one of its

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // A cancellation ends all polls of the worker that runs the execution, and no others. Finished polls are forgotten.

@@ -8,16 +8,15 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/lineage"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/failover"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
-	"github.com/carillon-scheduler/carillon/node/internal/standby"
+	"github.com/carillon-scheduler/carillon/node/lineage"
 	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -39,7 +38,7 @@ type Stored struct {
 	Map          *shard.Map
 	Unregistered hosted.Unregistered
 	// ControlCopy is nil unless the cluster has regions. Inventory is read only then, or during a failover.
-	ControlCopy *standby.Copy
+	ControlCopy *failover.ControlCopy
 	Inventory   failover.Inventory
 	// Known lists the cluster's stores as the node last saw them.
 	Known []control.StoreRecord
@@ -64,7 +63,7 @@ func (n Node) read(source store.Source) (s Stored, err error) {
 	if s.Unregistered, err = hosted.LoadUnregistered(source); err != nil {
 		return s, err
 	}
-	if s.ControlCopy, err = standby.Load(source); err != nil {
+	if s.ControlCopy, err = failover.LoadCopy(source); err != nil {
 		return s, err
 	}
 	if s.ControlCopy != nil || n.IsFailingOver {
@@ -125,7 +124,7 @@ func (n Node) LoadReplicas(source store.Source, m *shard.Map) (replicas []replic
 	}
 	for _, state := range replicas {
 		r := store.NewReader(source, state.Shard)
-		lastStampMS = max(lastStampMS, fsm.ReadMeta(r).GetClockMs())
+		lastStampMS = max(lastStampMS, rows.ReadMeta(r).GetClockMs())
 		if err := r.Err(); err != nil {
 			return nil, 0, err
 		}

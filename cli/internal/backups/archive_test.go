@@ -7,11 +7,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/backup/archive"
+	"github.com/carillon-scheduler/carillon/backup/objstore"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/backup/archive"
-	"github.com/carillon-scheduler/carillon/internal/backup/objstore"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 func must(t *testing.T, err error) {

@@ -7,9 +7,9 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/backup/archive"
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
-	"github.com/carillon-scheduler/carillon/internal/backup/archive"
 )
 
 // Command declares the backup command.

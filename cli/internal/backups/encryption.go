@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 
+	"github.com/carillon-scheduler/carillon/backup/archive"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/backup"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -21,7 +21,7 @@ func controlOf(api *client.Client) readControl {
 
 func isEncryptedAtRest(ctx context.Context, read readControl) (isEncrypted bool, err error) {
 	err = read(ctx, func(record *carillonv1.ControlRecord) error {
-		isEncrypted = isEncrypted || backup.ShowsEncryptionAtRest(record)
+		isEncrypted = isEncrypted || archive.ShowsEncryptionAtRest(record)
 		return nil
 	})
 	return isEncrypted, err

@@ -9,11 +9,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/carillon-scheduler/carillon/backup/archive"
+	"github.com/carillon-scheduler/carillon/backup/objstore"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/internal/backup/archive"
-	"github.com/carillon-scheduler/carillon/internal/backup/objstore"
 )
 
 // s3Flags returns the flags that say how to reach a backup at s3://.

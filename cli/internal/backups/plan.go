@@ -11,12 +11,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/carillon-scheduler/carillon/backup/archive"
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/internal/backup/archive"
-	"github.com/carillon-scheduler/carillon/internal/backup/restoreplan"
 	"github.com/carillon-scheduler/carillon/node"
 )
 
@@ -80,11 +79,11 @@ func openArchiveOfPlan(c *cli.Context) (*archive.Continuous, error) {
 type writtenPlan struct {
 	File string `json:"file"`
 	ID   string `json:"id"`
-	restoreplan.Plan
+	archive.RestorePlan
 }
 
 func writePlan(c *cli.Context, print *output.Printer) error {
-	names, err := restoreplan.ParseNames(c.String("nodes"))
+	names, err := archive.ParseNodeNames(c.String("nodes"))
 	if err != nil {
 		return exit.Usagef(c, "--nodes: %s", err)
 	}
@@ -96,9 +95,9 @@ func writePlan(c *cli.Context, print *output.Printer) error {
 	if err != nil {
 		return err
 	}
-	plan := restoreplan.Plan{
-		Format: restoreplan.Format, Location: continuous.String(), Archive: point.ArchiveID, History: point.Catalog.History.ID,
-		Time: time.UnixMilli(point.Plan.TimeMS).UTC(), Nodes: restoreplan.Assign(point.Plan, names),
+	plan := archive.RestorePlan{
+		Format: archive.PlanFormat, Location: continuous.String(), Archive: point.ArchiveID, History: point.Catalog.History.ID,
+		Time: time.UnixMilli(point.Plan.TimeMS).UTC(), Nodes: archive.AssignShards(point.Plan, names),
 	}
 	if !strings.HasPrefix(plan.Location, "s3://") {
 		if plan.Location, err = filepath.Abs(plan.Location); err != nil {
@@ -132,7 +131,7 @@ func shardList(shards []uint32) string {
 	return strings.Trim(fmt.Sprint(shards), "[]")
 }
 
-func explainPlan(print output.Notices, file string, plan restoreplan.Plan) error {
+func explainPlan(print output.Notices, file string, plan archive.RestorePlan) error {
 	lines := []string{
 		"", "Next steps:",
 		"  1. Copy the plan to each machine, and restore its part. Add the S3 flags that you used here,",
@@ -152,7 +151,7 @@ func explainPlan(print output.Notices, file string, plan restoreplan.Plan) error
 }
 
 // serveCommand returns the command that starts a node of a plan, with placeholders for what the plan does not know.
-func serveCommand(plan restoreplan.Plan, name, data string) string {
+func serveCommand(plan archive.RestorePlan, name, data string) string {
 	var peers []string
 	for _, n := range plan.Nodes {
 		peers = append(peers, n.Name+"=HOST:PORT")
@@ -169,7 +168,7 @@ type restoredPart struct {
 
 func restorePart(c *cli.Context, print *output.Printer) error {
 	began := time.Now()
-	plan, err := restoreplan.Read(c.String("plan"))
+	plan, err := archive.ReadRestorePlan(c.String("plan"))
 	if err != nil {
 		return exit.Usagef(c, "--plan: %s", err)
 	}
@@ -204,7 +203,7 @@ func restorePart(c *cli.Context, print *output.Printer) error {
 }
 
 // findPointOfPlan opens the plan's archive, at --from if that is set, and checks that the plan fits it.
-func findPointOfPlan(c *cli.Context, plan restoreplan.Plan) (*node.RestorePoint, error) {
+func findPointOfPlan(c *cli.Context, plan archive.RestorePlan) (*node.RestorePoint, error) {
 	if !c.IsSet("from") && plan.Location == "" {
 		return nil, exit.Usagef(c, "--from is required, because the plan has no location")
 	}
@@ -232,7 +231,7 @@ func findPointOfPlan(c *cli.Context, plan restoreplan.Plan) (*node.RestorePoint,
 	return point, plan.CheckMap(point.Plan.Map)
 }
 
-func explainPart(print output.Notices, plan restoreplan.Plan, r restoredPart) error {
+func explainPart(print output.Notices, plan archive.RestorePlan, r restoredPart) error {
 	start := serveCommand(plan, r.Node, r.Data)
 	if r.Shards == 0 {
 		return print.Notef("The plan assigns no shard to %s, so nothing was written. Start it with an empty directory: %s", r.Node, start)

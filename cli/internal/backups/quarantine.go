@@ -8,8 +8,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/cli/internal/poll"
 	"github.com/carillon-scheduler/carillon/internal/text/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -122,7 +122,7 @@ func runRelease(ctx context.Context, c *cmd.Call, req *carillonv1.ReleaseQuarant
 			q.GetShards()-q.GetQuarantinedShards(), q.GetShards(), q.GetExecutions(), q.GetRecurringJobs()); err != nil {
 			return nil, err
 		}
-		if poll.Sleep(ctx, releaseProgressEvery) != nil {
+		if connection.Sleep(ctx, releaseProgressEvery) != nil {
 			return nil, fmt.Errorf("%w; the release continues on the server, see 'carillon backup status'", ctx.Err())
 		}
 		var status *carillonv1.GetQuarantineResponse

@@ -12,13 +12,12 @@ import (
 	"github.com/urfave/cli/v2"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/backup/archive"
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/internal/backup"
-	"github.com/carillon-scheduler/carillon/internal/backup/archive"
 	"github.com/carillon-scheduler/carillon/internal/text/statename"
 	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 	"github.com/carillon-scheduler/carillon/node"
@@ -105,14 +104,14 @@ func restoreOptions(c *cli.Context, print *output.Printer, progress func(done, t
 }
 
 // openRestorable opens the source that the flags name, and checks that the key decrypts it. It returns the function that restores it.
-func openRestorable(c *cli.Context) (restore func(node.RestoreOptions) (node.RestoreResult, error), _ backup.Description, err error) {
+func openRestorable(c *cli.Context) (restore func(node.RestoreOptions) (node.RestoreResult, error), _ archive.Description, err error) {
 	keys, err := backupKeys(c)
 	if err != nil {
-		return nil, backup.Description{}, err
+		return nil, archive.Description{}, err
 	}
 	full, continuous, err := openSource(c, keys)
 	if err != nil {
-		return nil, backup.Description{}, err
+		return nil, archive.Description{}, err
 	}
 	if full != nil {
 		restore = func(o node.RestoreOptions) (node.RestoreResult, error) { return node.Restore(c.Context, full, o) }
@@ -120,7 +119,7 @@ func openRestorable(c *cli.Context) (restore func(node.RestoreOptions) (node.Res
 	}
 	point, err := findRestorePoint(c, continuous)
 	if err != nil {
-		return nil, backup.Description{}, err
+		return nil, archive.Description{}, err
 	}
 	if c.IsSet("shards") {
 		output.NoticesOf(c).Warnf("--shards drops the events; leave it out to keep them and the consumers' positions")

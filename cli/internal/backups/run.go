@@ -10,14 +10,13 @@ import (
 	"github.com/schollz/progressbar/v3"
 	"golang.org/x/time/rate"
 
+	"github.com/carillon-scheduler/carillon/backup/archive"
+	"github.com/carillon-scheduler/carillon/backup/objstore"
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/api/paging"
-	"github.com/carillon-scheduler/carillon/internal/backup"
-	"github.com/carillon-scheduler/carillon/internal/backup/archive"
-	"github.com/carillon-scheduler/carillon/internal/backup/objstore"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -96,7 +95,7 @@ func (r *backupRun) copyCluster(ctx context.Context, w *archive.Writer, layout *
 // copyShard writes a shard, and starts it again from a new snapshot if the node that held the previous one is lost.
 func (r *backupRun) copyShard(ctx context.Context, w *archive.Writer, shard uint32) error {
 	for attempt := 1; ; attempt++ {
-		err := w.WriteShard(ctx, shard, func(rows io.Writer) (backup.Shard, error) { return r.exportShard(ctx, shard, rows) })
+		err := w.WriteShard(ctx, shard, func(rows io.Writer) (archive.Shard, error) { return r.exportShard(ctx, shard, rows) })
 		if !errors.Is(err, errSnapshotLost) {
 			return err
 		}
@@ -109,7 +108,7 @@ func (r *backupRun) copyShard(ctx context.Context, w *archive.Writer, shard uint
 	}
 }
 
-func (r *backupRun) exportShard(ctx context.Context, id uint32, rows io.Writer) (shard backup.Shard, err error) {
+func (r *backupRun) exportShard(ctx context.Context, id uint32, rows io.Writer) (shard archive.Shard, err error) {
 	started := false
 	for page, err := range paging.Pages(ctx, r.client.ExportShard, &carillonv1.ExportShardRequest{Shard: id}) {
 		if errors.Is(err, client.ErrFailedPrecondition) { // the shard has been split
@@ -125,7 +124,7 @@ func (r *backupRun) exportShard(ctx context.Context, id uint32, rows io.Writer) 
 		if !started {
 			started = true
 			s := page.GetSnapshot()
-			shard = backup.Shard{Index: s.GetIndex(), Time: s.GetTime().AsTime(), Level: s.GetLevel(), Jobs: s.GetJobs()}
+			shard = archive.Shard{Index: s.GetIndex(), Time: s.GetTime().AsTime(), Level: s.GetLevel(), Jobs: s.GetJobs()}
 		}
 		shard.Rows += uint64(page.RowCount)
 		if _, err := rows.Write(page.Rows); err != nil {

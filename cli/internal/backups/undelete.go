@@ -10,6 +10,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/backup/archive"
+	"github.com/carillon-scheduler/carillon/backup/undo"
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
@@ -17,9 +19,6 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/backup"
-	"github.com/carillon-scheduler/carillon/internal/backup/archive"
-	"github.com/carillon-scheduler/carillon/internal/backup/undo"
 	"github.com/carillon-scheduler/carillon/node"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -124,7 +123,7 @@ type readShards func(node.BackupReadOptions, func([]undo.Shard) error) error
 
 // describedSource is a full backup, or a point in an archive.
 type describedSource interface {
-	Description() backup.Description
+	Description() archive.Description
 	ReadControl(ctx context.Context, fn func(*carillonv1.ControlRecord) error) error
 }
 

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/backup/undo"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/internal/backup/undo"
 )
 
 func TestUndeleteSaysThatLaterJobsAreNotRestored(t *testing.T) {

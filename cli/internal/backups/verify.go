@@ -11,13 +11,12 @@ import (
 	"github.com/schollz/progressbar/v3"
 	"github.com/urfave/cli/v2"
 
+	"github.com/carillon-scheduler/carillon/backup/archive"
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/internal/backup"
-	"github.com/carillon-scheduler/carillon/internal/backup/archive"
 	"github.com/carillon-scheduler/carillon/node"
 )
 
@@ -169,11 +168,11 @@ func verifyContent(ctx context.Context, print output.Notices, reader *archive.Re
 
 // countingSource advances a progress bar by one for each row.
 type countingSource struct {
-	backup.Source
+	archive.Source
 	progress output.Progress
 }
 
-// ReadShard implements backup.Source.
+// ReadShard implements archive.Source.
 func (s countingSource) ReadShard(ctx context.Context, shard uint32, fn func(key, value []byte) error) error {
 	const batch = 1024 // the bar takes a lock and reads the clock
 	var rows int64

@@ -12,9 +12,9 @@ import (
 	"github.com/schollz/progressbar/v3"
 	"github.com/urfave/cli/v2"
 
+	"github.com/carillon-scheduler/carillon/backup/archive"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/internal/backup/archive"
 	"github.com/carillon-scheduler/carillon/node"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )

@@ -16,12 +16,12 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/child"
 	"github.com/carillon-scheduler/carillon/cli/internal/clusterinit"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/cli/internal/serve"
 	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
@@ -59,7 +59,7 @@ func clusterLocalCommand() *cmd.Command {
 				return exit.Usagef(c, "--port must be 1 to %d, is %d", 65536-nodes, port)
 			}
 			l := &local{dir: c.String("data"), secure: c.Bool("secure"), environment: c.App.Writer, out: c.App.ErrWriter}
-			ctx, stop := child.UntilHangup(c.Context)
+			ctx, stop := serve.UntilHangup(c.Context)
 			defer stop()
 			return l.run(ctx, nodes, port, c.String("log-level"))
 		}),
@@ -121,7 +121,7 @@ func (l *local) node(ctx context.Context, name, binary string, args []string) er
 	cmd := exec.CommandContext(ctx, binary, args...)
 	cmd.Cancel = func() error { return launch.Terminate(cmd.Process) }
 	cmd.WaitDelay = localStop
-	cmd.SysProcAttr = child.OwnGroup()
+	cmd.SysProcAttr = serve.OwnGroup()
 	read, write := io.Pipe()
 	cmd.Stdout, cmd.Stderr = write, write
 	if err := cmd.Start(); err != nil {

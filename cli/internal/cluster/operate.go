@@ -7,9 +7,9 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/cli/internal/poll"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -29,7 +29,7 @@ func operateCommands() []*cmd.Command {
 				flags.String("from", "Transfer the shards that this `NODE` leads"),
 				flags.String("to", "`NODE` that becomes the leader (default: any eligible node)"),
 			},
-			Action: cmd.Remote(transferLeader), Timeout: poll.Timeout,
+			Action: cmd.Remote(transferLeader), Timeout: connection.PollTimeout,
 		},
 		{
 			Name: "drain", Usage: "Move replicas and leadership off a node before maintenance or removal", ArgsUsage: "NODE",
@@ -38,7 +38,7 @@ func operateCommands() []*cmd.Command {
 				carillon cluster drain n2`,
 			Action: changingNode("drain", func(ctx context.Context, c *cmd.Call, node string) (*carillonv1.NodeChange, error) {
 				return c.Client.DrainNode(ctx, &carillonv1.DrainNodeRequest{Node: node})
-			}), Timeout: poll.Timeout,
+			}), Timeout: connection.PollTimeout,
 		},
 		{
 			Name: "undrain", Usage: "Let a drained node hold replicas and lead shards again", ArgsUsage: "NODE",
@@ -46,7 +46,7 @@ func operateCommands() []*cmd.Command {
 				carillon cluster undrain n2`,
 			Action: changingNode("undrain", func(ctx context.Context, c *cmd.Call, node string) (*carillonv1.NodeChange, error) {
 				return c.Client.UndrainNode(ctx, &carillonv1.UndrainNodeRequest{Node: node})
-			}), Timeout: poll.Timeout,
+			}), Timeout: connection.PollTimeout,
 		},
 		{
 			Name: "remove-node", Usage: "Permanently remove a drained or dead node from the cluster", ArgsUsage: "NODE",
@@ -55,7 +55,7 @@ func operateCommands() []*cmd.Command {
 				carillon cluster remove-node n4`,
 			Action: changingNode("remove-node", func(ctx context.Context, c *cmd.Call, node string) (*carillonv1.NodeChange, error) {
 				return c.Client.RemoveNode(ctx, &carillonv1.RemoveNodeRequest{Node: node})
-			}), Timeout: poll.Timeout,
+			}), Timeout: connection.PollTimeout,
 		},
 		{
 			Name: "replace-store", Usage: "Declare a dead node's store lost, so that its replicas are rebuilt elsewhere now", ArgsUsage: "NODE",
@@ -63,7 +63,7 @@ func operateCommands() []*cmd.Command {
 				carillon cluster replace-store n3`,
 			Action: changingNode("replace-store", func(ctx context.Context, c *cmd.Call, node string) (*carillonv1.NodeChange, error) {
 				return c.Client.ReplaceStore(ctx, &carillonv1.ReplaceStoreRequest{Node: node})
-			}), Timeout: poll.Timeout,
+			}), Timeout: connection.PollTimeout,
 		},
 	}
 }
@@ -80,7 +80,7 @@ func changingNode(what string, request func(context.Context, *cmd.Call, string) 
 				}
 			}
 			last = change
-			if err = poll.Sleep(ctx, poll.Interval); err == nil {
+			if err = connection.Sleep(ctx, connection.PollInterval); err == nil {
 				change, err = request(ctx, c, c.Args().First())
 			}
 		}
@@ -90,7 +90,7 @@ func changingNode(what string, request func(context.Context, *cmd.Call, string) 
 		case last == nil:
 			return err
 		case errors.Is(ctx.Err(), context.DeadlineExceeded):
-			return errors.Join(showChange(c, last), poll.NotDone(what, last.GetMessage()))
+			return errors.Join(showChange(c, last), connection.NotDone(what, last.GetMessage()))
 		}
 		return exit.Continuing(err, what)
 	}
@@ -133,7 +133,7 @@ func transferUntilDone(ctx context.Context, c *cmd.Call, req *carillonv1.Transfe
 				at[t.GetShard()] = t
 			}
 		}
-		if len(at) == 0 || poll.Sleep(ctx, poll.Interval) != nil {
+		if len(at) == 0 || connection.Sleep(ctx, connection.PollInterval) != nil {
 			break
 		}
 		if len(at) != reported {

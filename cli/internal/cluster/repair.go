@@ -8,9 +8,9 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/cli/internal/poll"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -29,7 +29,7 @@ func repairCommand() *cmd.Command {
 			flags.Bool("apply", "Carry out the plan; without this, nothing is changed"),
 			flags.Strings("discard", "Permanently remove an unreadable `ROW` that the plan lists; repeatable"),
 		},
-		Action: cmd.Remote(repairCluster), Timeout: poll.Timeout,
+		Action: cmd.Remote(repairCluster), Timeout: connection.PollTimeout,
 	}
 }
 

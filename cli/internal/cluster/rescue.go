@@ -13,7 +13,6 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
-	"github.com/carillon-scheduler/carillon/cli/internal/encryption"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/node"
@@ -32,7 +31,7 @@ func rescueCommand() *cmd.Command {
 			carillon cluster rescue --data /var/lib/carillon/n1`,
 		Flags: []flags.Flag{
 			flags.String("data", "Data `DIRECTORY` of the surviving node").Required(),
-			encryption.KeyFlag,
+			encryptionKeyFlag,
 			flags.Bool("yes", "Do not ask for confirmation"),
 			flags.Bool("accept-lost-shards", "Recreate shards that have no data on this disk as empty shards"),
 			flags.String("output", "Output `FORMAT` of the findings: table or json").Alias("o").Default("table"),

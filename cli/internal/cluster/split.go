@@ -10,9 +10,9 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/cli/internal/poll"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/text/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -40,7 +40,7 @@ func splitCommand() *cmd.Command {
 			flags.Bool("cancel", "Cancel the shard's split before its seal, or dismiss the alarm about a failed one"),
 			flags.Bool("loosen-key-limits", "Accept that each new shard applies the limits per fairness key separately"),
 		},
-		Action: cmd.Remote(splitShard), Timeout: poll.Timeout,
+		Action: cmd.Remote(splitShard), Timeout: connection.PollTimeout,
 	}
 }
 
@@ -105,7 +105,7 @@ func followSplit(ctx context.Context, c *cmd.Call, split *carillonv1.Split) (*ca
 		case err == nil:
 			split = next
 		case errors.Is(ctx.Err(), context.DeadlineExceeded):
-			return split, poll.NotDone("the split", shown)
+			return split, connection.NotDone("the split", shown)
 		default:
 			return split, exit.Continuing(err, "the split")
 		}
@@ -115,7 +115,7 @@ func followSplit(ctx context.Context, c *cmd.Call, split *carillonv1.Split) (*ca
 
 // pollSplit returns the state of a split after one interval. It calls SplitShard only as a dry run, which restarts no cancelled split.
 func pollSplit(ctx context.Context, api *client.Client, split *carillonv1.Split) (*carillonv1.Split, error) {
-	if err := poll.Sleep(ctx, poll.Interval); err != nil {
+	if err := connection.Sleep(ctx, connection.PollInterval); err != nil {
 		return nil, err
 	}
 	res, err := api.GetSplit(ctx, &carillonv1.GetSplitRequest{})

@@ -8,7 +8,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/internal/backup/objstore"
+	"github.com/carillon-scheduler/carillon/backup/objstore"
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
 	"github.com/carillon-scheduler/carillon/node"
 )

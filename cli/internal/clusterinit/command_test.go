@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
-	"github.com/carillon-scheduler/carillon/cli/internal/configfile"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
 )
 
@@ -72,7 +72,7 @@ func write(t *testing.T, name, text string) {
 
 func wantSetting(t *testing.T, file, key, want string) {
 	t.Helper()
-	entries, err := configfile.Read("prod/" + file)
+	entries, err := input.ReadConfig("prod/" + file)
 	check(t, err)
 	for _, e := range entries {
 		if e.Key == key && e.Values[0] == want {

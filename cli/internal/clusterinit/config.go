@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/configfile"
+	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	"github.com/carillon-scheduler/carillon/internal/base/atomicfile"
 	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
@@ -36,27 +36,27 @@ func configOf(m member, l layout, k *kit) string {
 // generatedSettings returns the keys and values that a node gets from the layout, except those that the kit's settings replace.
 func generatedSettings(m member, l layout, k *kit) (settings [][2]string) {
 	set := func(key, value string) {
-		if value != "" && !slices.ContainsFunc(k.settings, func(e configfile.Entry) bool { return e.Key == key }) {
+		if value != "" && !slices.ContainsFunc(k.settings, func(e input.ConfigEntry) bool { return e.Key == key }) {
 			settings = append(settings, [2]string{key, value})
 		}
 	}
 	set("name", m.Name)
 	set("listen", m.listen())
 	set("advertise", m.Address) // for the links in notifications
-	set("data", cmp.Or(l.Data, configfile.Dir+"data"))
+	set("data", cmp.Or(l.Data, input.ConfigDir+"data"))
 	set("peers", l.peers())
 	set("locality", l.localityOf(m))
 	set("home-region", l.Region)
 	set("standby-region", l.StandbyRegion)
 	set("allowed-host", strings.Join(l.Hosts, ","))
-	set("cluster-secret-file", configfile.Dir+secretFile)
+	set("cluster-secret-file", input.ConfigDir+secretFile)
 	if k.trust.files()[additionalSecretFile] != nil {
-		set("additional-cluster-secret-file", configfile.Dir+additionalSecretFile)
+		set("additional-cluster-secret-file", input.ConfigDir+additionalSecretFile)
 	}
-	set("tls-cert", configfile.Dir+certFile)
-	set("tls-key", configfile.Dir+certKeyFile)
-	set("admin-token-file", configfile.Dir+tokenFile)
-	set("encryption-key-file", configfile.Dir+dataKeyFile)
+	set("tls-cert", input.ConfigDir+certFile)
+	set("tls-key", input.ConfigDir+certKeyFile)
+	set("admin-token-file", input.ConfigDir+tokenFile)
+	set("encryption-key-file", input.ConfigDir+dataKeyFile)
 	if l.Archive.To != "" {
 		set("archive-to", l.Archive.To)
 		set("archive-recipient", k.recipient)
@@ -102,7 +102,7 @@ func writeDraft(path string, c configText) error {
 	if err := atomicfile.Write(path, c.text(), 0o600); err != nil {
 		return err
 	}
-	if _, err := configfile.Read(path); err != nil {
+	if _, err := input.ReadConfig(path); err != nil {
 		return fmt.Errorf("%w; correct the kit's %s or the node's own settings, and run the command again", err, settingsFile)
 	}
 	return nil

@@ -14,8 +14,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/configfile"
-	"github.com/carillon-scheduler/carillon/internal/backup/archive"
+	"github.com/carillon-scheduler/carillon/backup/archive"
+	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	"github.com/carillon-scheduler/carillon/internal/base/atomicfile"
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
 	"github.com/carillon-scheduler/carillon/internal/text/usertext"
@@ -57,7 +57,7 @@ type kit struct {
 	shared, missing []string
 	// files holds the shared files and settingsFile, and settings the entries of the latter.
 	files    map[string][]byte
-	settings []configfile.Entry
+	settings []input.ConfigEntry
 }
 
 func newSecret() []byte {

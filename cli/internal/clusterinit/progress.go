@@ -12,7 +12,6 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
-	"github.com/carillon-scheduler/carillon/internal/server/peercheck"
 )
 
 const (
@@ -100,7 +99,7 @@ func (r replacement) checkAsCaller(ctx context.Context, address string) error {
 
 // connectAsNode connects with a certificate from the secret own, to a node whose certificate is from own or other.
 func connectAsNode(ctx context.Context, address string, own, other []byte) error {
-	return peercheck.Connect(probeName, own, other, func(config *tls.Config) error { return handshake(ctx, address, config) })
+	return connectAsPeer(probeName, own, other, func(config *tls.Config) error { return handshake(ctx, address, config) })
 }
 
 // callerView is what a node shows to a caller in a handshake.

@@ -12,7 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
-	"github.com/carillon-scheduler/carillon/cli/internal/configfile"
+	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	"github.com/carillon-scheduler/carillon/cli/internal/serve"
 	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
@@ -28,7 +28,7 @@ var layoutFlags = map[string]string{
 // readSettings checks the kit's settings, and loads the files that they name.
 func (k *kit) readSettings(ctx context.Context) (err error) {
 	path := k.path(settingsFile)
-	if k.settings, err = configfile.Read(path); err != nil {
+	if k.settings, err = input.ReadConfig(path); err != nil {
 		return err
 	}
 	if err := parseAsServe(ctx, path); err != nil {
@@ -68,9 +68,9 @@ func (k *kit) checkNodes(ctx context.Context, l layout) error {
 }
 
 // loadNamedFiles loads the files that entries name as $CONFIG_DIR/NAME.
-func (k *kit) loadNamedFiles(entries []configfile.Entry) error {
-	prefix := configfile.Dir
-	if err := configfile.ExpandDir(k.path(settingsFile), &prefix); err != nil {
+func (k *kit) loadNamedFiles(entries []input.ConfigEntry) error {
+	prefix := input.ConfigDir
+	if err := input.ExpandConfigDir(k.path(settingsFile), &prefix); err != nil {
 		return err
 	}
 	for _, e := range entries {
@@ -99,7 +99,7 @@ func (k *kit) loadNamedFile(name string) error {
 	case slices.Contains(k.shared, name) || slices.Contains(k.missing, name):
 		return nil
 	case name != filepath.Base(name):
-		return fmt.Errorf("%s must be directly in %s, because a node's directory is installed without subdirectories", name, configfile.Dir)
+		return fmt.Errorf("%s must be directly in %s, because a node's directory is installed without subdirectories", name, input.ConfigDir)
 	}
 	text, err := usertext.ReadFile(k.path(name), maxFileBytes)
 	switch {

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/configfile"
+	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	"github.com/carillon-scheduler/carillon/internal/base/atomicfile"
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
 	"github.com/carillon-scheduler/carillon/internal/text/usertext"
@@ -57,7 +57,7 @@ func (d nodeDirectory) hasSecret(secret []byte) bool {
 
 // setting returns the value of a key in the directory's configuration, or "".
 func (d nodeDirectory) setting(key string) (string, error) {
-	entries, err := configfile.Read(d.path(configFile))
+	entries, err := input.ReadConfig(d.path(configFile))
 	for _, e := range entries {
 		if e.Key == key {
 			return strings.Join(e.Values, ","), nil
@@ -138,7 +138,7 @@ func (u update) checkDirectories() error {
 	if len(u.source.files) > len(required) {
 		required = append(required, configFile, authorityFile, secretFile)
 	}
-	if strings.Contains(parseConfig(u.source.files[configFile]).generated, configfile.Dir+additionalSecretFile) {
+	if strings.Contains(parseConfig(u.source.files[configFile]).generated, input.ConfigDir+additionalSecretFile) {
 		required = append(required, additionalSecretFile)
 	}
 	for _, name := range required {

@@ -14,8 +14,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/configfile"
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
+	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	"github.com/carillon-scheduler/carillon/internal/base/atomicfile"
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
 	"github.com/carillon-scheduler/carillon/internal/text/usertext"
@@ -124,7 +124,7 @@ func (w writer) writeAdmin(ctx context.Context) error {
 		addrs = append(addrs, m.Address)
 	}
 	return connection.ChangeContextsAt(ctx, filepath.Join(dir, contextsFile), func(f *connection.Contexts) error {
-		n := cmp.Or(f.Contexts[adminContext], connection.Settings{CA: configfile.Dir + authorityFile, TokenFile: configfile.Dir + tokenFile})
+		n := cmp.Or(f.Contexts[adminContext], connection.Settings{CA: input.ConfigDir + authorityFile, TokenFile: input.ConfigDir + tokenFile})
 		n.Addr = strings.Join(addrs, ",")
 		f.Contexts[adminContext], f.Current = n, cmp.Or(f.Current, adminContext)
 		return nil

@@ -19,7 +19,6 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/cli/internal/spelling"
 )
 
 // Command declares a command, or a group if it has Subcommands instead of an Action.
@@ -161,7 +160,7 @@ func group(name string) cli.ActionFunc {
 				known = append(known, command.Name)
 			}
 			typed := c.Args().First()
-			hint := spelling.DidYouMeanCommand(typed, known, c.App.Metadata[rootKey].(*Command).paths(""), name == c.App.Name)
+			hint := flags.DidYouMeanCommand(typed, known, c.App.Metadata[rootKey].(*Command).paths(""), name == c.App.Name)
 			return &exit.UsageError{Command: name, Text: fmt.Sprintf("unknown command %q%s", typed, hint)}
 		}
 		if c.Command.Name == "" || name == c.App.Name {

@@ -18,7 +18,6 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/cli/internal/spelling"
 )
 
 // NewApp returns the parser for a tree of commands. It is good for one command line. If only has the words of that line, the
@@ -109,7 +108,7 @@ func parserText(text string, list []cli.Flag) string {
 			known = append(known, flags.Dashed(f.Names()[0]))
 		}
 		typed = flags.Dashed(strings.TrimLeft(typed, "-"))
-		return fmt.Sprintf("unknown flag %s%s", typed, spelling.DidYouMean(typed, known))
+		return fmt.Sprintf("unknown flag %s%s", typed, flags.DidYouMean(typed, known))
 	}
 	if flag, ok := strings.CutPrefix(text, "flag needs an argument: "); ok {
 		return flags.Dashed(strings.TrimLeft(flag, "-")) + " needs a value"

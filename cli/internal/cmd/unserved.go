@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/text/shellword"
 	"github.com/carillon-scheduler/carillon/internal/text/statename"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -23,7 +23,7 @@ func (c *Call) WarnOfUnserved(ctx context.Context, queues ...*carillonv1.Queue) 
 	}
 	for _, q := range statename.Unserved(queues, workers) {
 		c.Print.Warnf("work is ready in queue %s, and no worker is serving it; start one with: carillon work --queue %s -- COMMAND",
-			q.GetName(), shellword.Quote(q.GetName()))
+			q.GetName(), usertext.ShellQuote(q.GetName()))
 	}
 }
 

@@ -14,9 +14,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/configfile"
-	"github.com/carillon-scheduler/carillon/cli/internal/poll"
-	"github.com/carillon-scheduler/carillon/cli/internal/spelling"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/base/atomicfile"
 	"github.com/carillon-scheduler/carillon/internal/text/usertext"
@@ -69,11 +68,11 @@ func LoadContexts() (*Contexts, error) {
 	return f, nil
 }
 
-// Expanded returns saved settings with the directory of the contexts file in place of configfile.Dir.
+// Expanded returns saved settings with the directory of the contexts file in place of input.ConfigDir.
 func (n Settings) Expanded() (Settings, error) {
 	path, err := contextsPath()
 	if err == nil {
-		err = configfile.ExpandDir(path, &n.TokenFile, &n.CA, &n.ClientCert, &n.ClientKey)
+		err = input.ExpandConfigDir(path, &n.TokenFile, &n.CA, &n.ClientCert, &n.ClientKey)
 	}
 	return n, err
 }
@@ -144,7 +143,7 @@ func lockContexts(ctx context.Context, path string) (*atomicfile.File, error) {
 			return lock, err
 		case time.Since(began) >= contextsLockTimeout:
 			return nil, fmt.Errorf("%s.lock exists; delete it unless another 'carillon contexts' command is running", path)
-		case poll.Sleep(ctx, 10*time.Millisecond) != nil:
+		case Sleep(ctx, 10*time.Millisecond) != nil:
 			return nil, ctx.Err()
 		}
 	}
@@ -179,7 +178,7 @@ func writeChanged(out io.Writer, path string, change func(*Contexts) error) erro
 func (f *Contexts) Find(name string) (Settings, error) {
 	n, ok := f.Contexts[name]
 	if !ok {
-		return n, fmt.Errorf("context %q %w%s; 'carillon contexts list' shows the contexts", name, client.ErrNotFound, spelling.DidYouMean(name, f.Names()))
+		return n, fmt.Errorf("context %q %w%s; 'carillon contexts list' shows the contexts", name, client.ErrNotFound, flags.DidYouMean(name, f.Names()))
 	}
 	return n, nil
 }

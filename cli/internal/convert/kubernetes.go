@@ -14,7 +14,7 @@ import (
 	"go.yaml.in/yaml/v4"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/yamlwidth"
+	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	"github.com/carillon-scheduler/carillon/cron"
 	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -41,19 +41,19 @@ func (c *conversion) readKubernetes(text string) error {
 	if c.Dialect >= cron.DialectQuartz {
 		return fmt.Errorf("a CronJob's schedule is never in %s syntax; remove --dialect", c.Dialect)
 	}
-	width := yamlwidth.NewReader(usertext.NewYAMLReader(strings.NewReader(text)), yamlwidth.Limit)
+	width := input.NewYAMLReader(usertext.NewYAMLReader(strings.NewReader(text)), input.MaxYAMLWidth)
 	read := c.readYAML
 	if json.Valid([]byte(text)) {
 		read = c.readJSON
 	}
 	err := read(width)
 	if width.Exceeded() {
-		return fmt.Errorf("a document has %w; shorten its lists, or convert it in parts", yamlwidth.ErrTooWide)
+		return fmt.Errorf("a document has %w; shorten its lists, or convert it in parts", input.ErrYAMLTooWide)
 	}
 	return err
 }
 
-func (c *conversion) readJSON(width *yamlwidth.Reader) error {
+func (c *conversion) readJSON(width *input.YAMLReader) error {
 	text, err := io.ReadAll(width)
 	if err != nil {
 		return err
@@ -65,8 +65,8 @@ func (c *conversion) readJSON(width *yamlwidth.Reader) error {
 	return err
 }
 
-func (c *conversion) readYAML(width *yamlwidth.Reader) error {
-	collection := yamlwidth.NewReader(width, maxCollectionWidth)
+func (c *conversion) readYAML(width *input.YAMLReader) error {
+	collection := input.NewYAMLReader(width, maxCollectionWidth)
 	loader, err := yaml.NewLoader(collection, yaml.WithPlugin(collection.ResetPerCollection()))
 	for err == nil && c.overLimit() == nil {
 		width.Reset()

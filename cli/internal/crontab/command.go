@@ -24,9 +24,9 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
+	"github.com/carillon-scheduler/carillon/cli/internal/events"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/cli/internal/notifier"
 	"github.com/carillon-scheduler/carillon/cli/internal/worker"
 	"github.com/carillon-scheduler/carillon/client"
 )
@@ -70,7 +70,7 @@ func Command(dial connection.Dialer) *cmd.Command {
 			flags.String("addr", "Use the server at this `ADDRESS`, as host:port or a URL; separate several with commas").
 				DefaultText("an embedded server").In(remote).FromEnv(),
 			flags.String("tenant", "`TENANT` of the jobs").Default(connection.DefaultTenant).In(remote).FromEnv(),
-		}, embeddedFlags, notifier.Flags()), connection.Flags(remote)),
+		}, embeddedFlags, events.NotifierFlags()), connection.Flags(remote)),
 		UntilStopped: true, Action: cmd.Plain(func(c *cli.Context) error {
 			if os.Getpid() == 1 {
 				return runAsInit(c.Context)

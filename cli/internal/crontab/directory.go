@@ -15,7 +15,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/convert"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
-	"github.com/carillon-scheduler/carillon/cli/manifest"
+	"github.com/carillon-scheduler/carillon/cli/internal/manifest"
 )
 
 // maxFiles limits the entries of a directory. Together, its crontabs may be as large as a single one.

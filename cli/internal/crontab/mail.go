@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/cli/manifest"
+	"github.com/carillon-scheduler/carillon/cli/internal/manifest"
 )
 
 const (

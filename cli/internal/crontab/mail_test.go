@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/convert"
-	"github.com/carillon-scheduler/carillon/cli/manifest"
+	"github.com/carillon-scheduler/carillon/cli/internal/manifest"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

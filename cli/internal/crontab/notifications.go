@@ -10,7 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/notifier"
+	"github.com/carillon-scheduler/carillon/cli/internal/events"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/notify"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -27,7 +27,7 @@ const (
 // file and not from the server.
 type notifications struct {
 	api        *client.Client
-	notifiers  notifier.Set
+	notifiers  events.Notifiers
 	recipients *recipients
 	// start is where the event consumers begin if they are new.
 	start *carillonv1.EventStart
@@ -35,13 +35,13 @@ type notifications struct {
 }
 
 func newNotifications(c *cli.Context, api *client.Client, at server, s source, log *slog.Logger) (*notifications, error) {
-	n := &notifications{api: api, recipients: &recipients{fallback: notifier.MailTo(c), log: log}, start: &carillonv1.EventStart{}, log: log}
+	n := &notifications{api: api, recipients: &recipients{fallback: events.MailTo(c), log: log}, start: &carillonv1.EventStart{}, log: log}
 	var sharing *notify.Sharing
 	if isRemote(c) && c.IsSet("source") {
 		sharing = &notify.Sharing{KnowsJob: n.recipients.knows}
 	}
 	var err error
-	n.notifiers, err = notifier.New(c, api, at.Settings, notify.Config{
+	n.notifiers, err = events.NewNotifiers(c, api, at.Settings, notify.Config{
 		Consumer: s.queue, Filter: &carillonv1.EventFilter{Tenant: s.tenant, Queue: s.queue}, Start: n.start, StateDir: at.stateDir, Logger: log,
 		Recipients: func(job *carillonv1.Job) []string { return n.recipients.of(job.GetId()) }, Sharing: sharing,
 		Sender: n.recipients.sender, Grace: flushTimeout,
@@ -54,7 +54,7 @@ func newNotifications(c *cli.Context, api *client.Client, at server, s source, l
 	if err != nil || !c.IsSet("smtp-addr") {
 		return n, err
 	}
-	dir, err := notifier.StateDir(c, at.stateDir)
+	dir, err := events.NotifierStateDir(c, at.stateDir)
 	if err != nil {
 		return nil, err
 	}

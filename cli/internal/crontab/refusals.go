@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/events"
 	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
-	"github.com/carillon-scheduler/carillon/cli/internal/notifier"
-	"github.com/carillon-scheduler/carillon/cli/manifest"
+	"github.com/carillon-scheduler/carillon/cli/internal/manifest"
 	"github.com/carillon-scheduler/carillon/notify"
 )
 
@@ -23,7 +23,7 @@ const (
 
 // refusals announces the edits that are not used. It is for one goroutine at a time.
 type refusals struct {
-	notifiers  notifier.Set
+	notifiers  events.Notifiers
 	recipients *recipients
 	// current is a hash of the errors that were last announced, or "" once they are corrected. counts has how often each hash was
 	// announced, so that a mistake that is made again gets a new id, on which the hosts agree.

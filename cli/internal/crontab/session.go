@@ -12,8 +12,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/command"
 	"github.com/carillon-scheduler/carillon/cli/internal/convert"
-	"github.com/carillon-scheduler/carillon/command"
 )
 
 // The values of SHELL and PATH unless the crontab sets them.

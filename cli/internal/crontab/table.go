@@ -18,7 +18,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/convert"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
-	"github.com/carillon-scheduler/carillon/cli/manifest"
+	"github.com/carillon-scheduler/carillon/cli/internal/manifest"
 	"github.com/carillon-scheduler/carillon/internal/text/jobtitle"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )

@@ -15,12 +15,12 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
-	"github.com/carillon-scheduler/carillon/cli/internal/child"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/executions"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/cli/internal/serve"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/launch"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -48,7 +48,7 @@ func Command(program string) *cmd.Command {
 				return exit.Usagef(c, "--listen must be a loopback address such as 127.0.0.1:7070, because the demo has no authentication; is %q",
 					c.String("listen"))
 			}
-			ctx, stop := child.UntilHangup(c.Context)
+			ctx, stop := serve.UntilHangup(c.Context)
 			defer stop()
 			return runDemo(ctx, c, program)
 		}),
@@ -69,7 +69,7 @@ func runDemo(ctx context.Context, c *cli.Context, program string) (err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	fmt.Fprintf(c.App.Writer, "Starting a server in %s\n", output.Escape(dir))
-	server, err := child.Start(ctx, dir, c.String("listen"))
+	server, err := serve.StartChild(ctx, dir, c.String("listen"))
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
+	"github.com/carillon-scheduler/carillon/node/faulty"
 )
 
 const demoText = `Jobs in queue demo

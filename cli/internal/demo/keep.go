@@ -13,14 +13,14 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/child"
+	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/cli/internal/poll"
+	"github.com/carillon-scheduler/carillon/cli/internal/serve"
 	"github.com/carillon-scheduler/carillon/client"
 )
 
 // keepDemo fills the demo's server with example data and keeps it busy until ctx ends, which is not an error.
-func keepDemo(ctx context.Context, c *cli.Context, program string, server *child.Server, api *client.Client) error {
+func keepDemo(ctx context.Context, c *cli.Context, program string, server *serve.Child, api *client.Client) error {
 	if err := createExamples(ctx, api, time.Now()); err != nil {
 		if ctx.Err() != nil {
 			return nil
@@ -65,7 +65,7 @@ func submitExamples(ctx context.Context, api *client.Client, stderr io.Writer) {
 	var reported time.Time
 	for n := 0; ; n++ {
 		pause := 200*time.Millisecond + rand.N(time.Duration(1+n/40%4)*300*time.Millisecond)
-		if poll.Sleep(ctx, pause) != nil {
+		if connection.Sleep(ctx, pause) != nil {
 			return
 		}
 		job := exampleOneShot(n, exampleLiveIDs+n)
@@ -104,11 +104,11 @@ func runExample(ctx context.Context, e *client.Execution) ([]byte, error) {
 		if err := e.SetProgress(fmt.Appendf(nil, `{"step":%d,"of":%d}`, step+1, task.Seconds)); err != nil {
 			return nil, err
 		}
-		if err := poll.Sleep(ctx, time.Second); err != nil {
+		if err := connection.Sleep(ctx, time.Second); err != nil {
 			return nil, err
 		}
 	}
-	if err := poll.Sleep(ctx, 20*time.Millisecond+rand.N(300*time.Millisecond)); err != nil {
+	if err := connection.Sleep(ctx, 20*time.Millisecond+rand.N(300*time.Millisecond)); err != nil {
 		return nil, err
 	}
 	switch {

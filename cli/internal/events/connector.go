@@ -10,7 +10,6 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
-	"github.com/carillon-scheduler/carillon/cli/internal/notifier"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/api/connector"
 	"github.com/carillon-scheduler/carillon/notify"
@@ -30,7 +29,7 @@ func NotifyConnector(c *cli.Context) (connector.Definition, error) {
 	base := notify.Config{ // runConnector replaces ConsoleURL and Logger, which the check needs
 		Consumer: c.String("name"), Filter: filter, Sharing: state, ConsoleURL: "http://localhost", Logger: slog.New(slog.DiscardHandler),
 	}
-	count, err := notifier.Check(c, base)
+	count, err := checkNotifiers(c, base)
 	if err == nil && count == 0 {
 		err = exit.Usagef(c, noDestination)
 	}
@@ -51,7 +50,7 @@ func runConnector(ctx context.Context, c *cli.Context, config notify.Config, env
 	}
 	defer api.Close()
 	config.ConsoleURL, config.Grace, config.Logger = env.ConsoleURL, env.Grace, env.Logger
-	notifiers, err := notifier.New(c, api, connection.Settings{}, config)
+	notifiers, err := NewNotifiers(c, api, connection.Settings{}, config)
 	if err != nil {
 		return err
 	}

@@ -17,9 +17,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/cli/internal/notifier"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/cli/internal/poll"
 	"github.com/carillon-scheduler/carillon/cli/internal/worker"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/notify"
@@ -91,7 +89,7 @@ func eventsRelayCommand(dial connection.Dialer) *cmd.Command {
 			tenantFlag, eventSinceFlag("Begin at"), oldestFlag("Begin at"),
 			flags.Int("batch-size", "Post at most `N` events in one request, up to 1000").Default(100),
 			flags.Duration("group-skipped", "Combine a job's repeated skipped events into one per `DURATION`").DefaultText("post each one"),
-			notifier.StateDirFlag,
+			stateDirFlag,
 			flags.String("metrics-listen", "Serve Prometheus metrics at /metrics on this `ADDRESS` (host:port)").DefaultText("disabled").AllowEmpty(),
 			flags.LogLevel,
 			flags.LogFormat,
@@ -128,7 +126,7 @@ func relayEvents(ctx context.Context, c *cmd.Call, logger *slog.Logger, post cli
 	if !c.IsSet("group-skipped") {
 		return consume(ctx, c, config, post)
 	}
-	dir, err := notifier.StateDir(c.Context, "")
+	dir, err := NotifierStateDir(c.Context, "")
 	if err != nil {
 		return err
 	}
@@ -218,7 +216,7 @@ func tailEvents(ctx context.Context, c *cmd.Call, logger *slog.Logger, handle cl
 			return nil
 		case started && exit.Code(ctx, err) == exit.Unavailable:
 			logger.Warn("cannot read events; still trying", "error", err)
-			_ = poll.Sleep(ctx, time.Second) // the next call notices an interruption
+			_ = connection.Sleep(ctx, time.Second) // the next call notices an interruption
 		default:
 			return err
 		}

@@ -9,7 +9,6 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/cli/internal/notifier"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/notify"
 )
@@ -36,7 +35,7 @@ func NotifyCommand(dial connection.Dialer) *cmd.Command {
 			tenantFlag, eventSinceFlag("Begin at"),
 			flags.Bool("test", "Send a test message to each destination and exit"),
 			flags.LogLevel, flags.LogFormat,
-		}, jobFilterFlags, notifier.Flags(), connection.Flags(flags.ConnectionHeading)),
+		}, jobFilterFlags, NotifierFlags(), connection.Flags(flags.ConnectionHeading)),
 		UntilStopped: true, Action: cmd.Plain(func(c *cli.Context) error {
 			logger, err := flags.NewLogger(c)
 			if err != nil {
@@ -51,7 +50,7 @@ func NotifyCommand(dial connection.Dialer) *cmd.Command {
 				if err != nil {
 					return err
 				}
-				notifiers, err := notifier.New(c.Context, c.Client, server, notify.Config{
+				notifiers, err := NewNotifiers(c.Context, c.Client, server, notify.Config{
 					Consumer: c.String("consumer"), Filter: req.GetFilter(), Start: req.GetStart(), Logger: logger,
 				})
 				switch {

@@ -6,13 +6,12 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/selection"
-	"github.com/carillon-scheduler/carillon/cli/internal/tasks"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // bulkFlags returns the flags of a command that changes one execution or many.
 func bulkFlags(what string, own ...flags.Flag) []flags.Flag {
-	return selection.Flags(append(own, tasks.Flags(what)...)...)
+	return selection.Flags(append(own, selection.TaskFlags(what)...)...)
 }
 
 // readBulkFilter returns the filter given with bulkFlags, or nil if the command was given an ID.
@@ -75,9 +74,9 @@ func cancelExecutions(ctx context.Context, c *cmd.Call, filter *carillonv1.Execu
 	req := &carillonv1.CancelExecutionsRequest{
 		Where: filter, All: c.Bool("all"), RequestId: c.String("request-id"), DryRun: c.Bool("dry-run"), Reason: c.String("reason"),
 	}
-	done := tasks.DoneLabel(c, "cancelled")
-	task, err := c.Client.CancelExecutions(ctx, req, tasks.PrintingProgress(c, done))
-	return tasks.ShowResumable(c, done, req.RequestId, task, err)
+	done := selection.DoneLabel(c, "cancelled")
+	task, err := c.Client.CancelExecutions(ctx, req, selection.PrintingProgress(c, done))
+	return selection.ShowResumableTask(c, done, req.RequestId, task, err)
 }
 
 func retryCommand() *cmd.Command {
@@ -122,7 +121,7 @@ func retryExecutions(ctx context.Context, c *cmd.Call, filter *carillonv1.Execut
 	req := &carillonv1.RetryExecutionsRequest{
 		Where: filter, All: c.Bool("all"), RequestId: c.String("request-id"), DryRun: c.Bool("dry-run"),
 	}
-	done := tasks.DoneLabel(c, "retried")
-	task, err := c.Client.RetryExecutions(ctx, req, tasks.PrintingProgress(c, done))
-	return tasks.ShowResumable(c, done, req.RequestId, task, err)
+	done := selection.DoneLabel(c, "retried")
+	task, err := c.Client.RetryExecutions(ctx, req, selection.PrintingProgress(c, done))
+	return selection.ShowResumableTask(c, done, req.RequestId, task, err)
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/input"
-	"github.com/carillon-scheduler/carillon/cli/manifest"
+	"github.com/carillon-scheduler/carillon/cli/internal/manifest"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/input"
+	"github.com/carillon-scheduler/carillon/cli/internal/manifest"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/cli/manifest"
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )

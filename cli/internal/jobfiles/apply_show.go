@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/manifest"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/cli/manifest"
 )
 
 // summary counts the jobs of a plan by outcome.

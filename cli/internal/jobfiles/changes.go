@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/manifest"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/cli/manifest"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/text/jobtitle"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"

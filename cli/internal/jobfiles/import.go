@@ -15,12 +15,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/input"
+	"github.com/carillon-scheduler/carillon/cli/internal/manifest"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/cli/internal/poll"
-	"github.com/carillon-scheduler/carillon/cli/manifest"
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -214,7 +214,7 @@ func (im *importer) send(ctx context.Context, batch []importLine) error {
 		}
 		batch = left
 		if len(batch) > 0 {
-			_ = poll.Sleep(ctx, max(delay, 100*time.Millisecond)) // the next round notices an interruption
+			_ = connection.Sleep(ctx, max(delay, 100*time.Millisecond)) // the next round notices an interruption
 		}
 	}
 	return nil

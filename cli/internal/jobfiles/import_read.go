@@ -17,8 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/convert"
-	"github.com/carillon-scheduler/carillon/cli/manifest"
-	"github.com/carillon-scheduler/carillon/internal/api/enddate"
+	"github.com/carillon-scheduler/carillon/cli/internal/manifest"
 	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -88,7 +87,7 @@ func (im *importer) readJobFile(ctx context.Context, in io.Reader, add func(impo
 
 // identityOf returns the form of a job from which its idempotency key is derived. An end date is the start of its day there.
 func identityOf(job *carillonv1.JobSpec) *carillonv1.JobSpec {
-	if schedule := enddate.Former(job.Schedule); schedule != nil {
+	if schedule := userinput.FormerEndDate(job.Schedule); schedule != nil {
 		job = proto.CloneOf(job)
 		job.Schedule = schedule
 	}

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/retry"
-	"github.com/carillon-scheduler/carillon/cli/manifest"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/manifest"
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -38,7 +38,7 @@ func inheritsRetry(job *carillonv1.Job) bool {
 
 // hasDefaults reports whether the given defaults account for all the retry settings that a job omits.
 func hasDefaults(job *carillonv1.Job, attempts uint32, maxDelay time.Duration, isStrict bool) bool {
-	alone := retry.Merge(&carillonv1.RetryPolicy{
+	alone := flags.MergeRetry(&carillonv1.RetryPolicy{
 		MaxAttempts: attempts, FirstDelay: durationpb.New(time.Second), FactorThousandths: 2000, JitterThousandths: new(uint32(100)),
 		MaxLost: 3,
 	}, job.OwnRetry)

@@ -9,7 +9,7 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -20,7 +20,7 @@ func TestAnExportFailsIfAQueuesPolicyCannotBeRead(t *testing.T) {
 				_ = connecthttp.NewErrorWriter().Write(w, r, connect.NewError(code, "no queue"))
 			}))
 			defer server.Close()
-			api, err := client.New(server.URL, client.WithTransport(testrpc.SkipVersionCheck(server.Client())))
+			api, err := client.New(server.URL, client.WithTransport(testnet.SkipVersionCheck(server.Client())))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -5,7 +5,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/cli/internal/tasks"
+	"github.com/carillon-scheduler/carillon/cli/internal/selection"
 	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -58,12 +58,12 @@ func backfillJob(ctx context.Context, c *cmd.Call) error {
 		return err
 	}
 	task, err := c.Client.BackfillJob(ctx, req)
-	return tasks.Show(c, "made", task, err)
+	return selection.ShowTask(c, "made", task, err)
 }
 
 func cancelBackfill(ctx context.Context, c *cmd.Call) error {
 	task, err := c.Client.CancelBackfill(ctx, &carillonv1.CancelBackfillRequest{
 		Id: c.Args().First(), Tenant: c.Tenant, BackfillId: c.String("id"),
 	})
-	return tasks.Show(c, "made", task, err)
+	return selection.ShowTask(c, "made", task, err)
 }

@@ -7,7 +7,6 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/cli/internal/schedules"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/text/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -62,7 +61,7 @@ func createCommand() *cmd.Command {
 				Sets("sequence_on_failure"),
 			flags.Bool("tag-id", "Begin the ID with a {tag} for --fairness-key, which makes the queue's per-key limits exact. The key is readable in the job ID").
 				Sets("tag_id"),
-		}, createWaitFlags(), schedules.Flags(), jobFields),
+		}, createWaitFlags(), scheduleFlags(), jobFields),
 		Before: warnOfCommandTimeout, Action: cmd.Remote(createJob),
 	}
 }
@@ -94,7 +93,7 @@ func createJob(ctx context.Context, c *cmd.Call) error {
 	rows := [][]string{
 		{"id", receipt.GetId()}, {"tenant", receipt.GetTenant()}, {"created", cell.Time(receipt.GetCreateTime())},
 	}
-	rows = append(rows, schedules.NextRows(receipt.GetNextTimes(), receipt.GetFiresPerDay(), receipt.GetNextTime())...)
+	rows = append(rows, nextRows(receipt.GetNextTimes(), receipt.GetFiresPerDay(), receipt.GetNextTime())...)
 	if text, ok := createOutcomeTexts[receipt.GetOutcome()]; ok {
 		rows = append(rows, []string{"outcome", text})
 	}
@@ -120,7 +119,7 @@ func putCommand() *cmd.Command {
 			flags.ExpectedVersion,
 			flags.Bool("must-not-exist", "Fail if the job already exists"),
 			flags.String("idempotency-key", "Idempotency `KEY`: a retry with the same key returns the original response (default: random)"),
-		}, schedules.Flags(), jobFields),
+		}, scheduleFlags(), jobFields),
 		Before: warnOfCommandTimeout, Action: cmd.Remote(putJob),
 	}
 }

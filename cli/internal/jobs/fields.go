@@ -12,9 +12,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/executions"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/cli/internal/pauses"
-	"github.com/carillon-scheduler/carillon/cli/internal/retry"
-	"github.com/carillon-scheduler/carillon/cli/internal/schedules"
+	"github.com/carillon-scheduler/carillon/cli/internal/queues"
 	"github.com/carillon-scheduler/carillon/internal/text/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -62,13 +60,13 @@ var jobFields = slices.Concat([]flags.Flag{
 		In(failure).Sets("cleanup_timeout"),
 	flags.Bool("at-most-once", "Never start an execution again, even after a worker's crash or shutdown; it becomes a dead letter instead").
 		In(failure).Sets("at_most_once"),
-}, retry.Flags(failure))
+}, flags.RetryPolicy(failure))
 
 // jobRows returns the table that shows a job. It has no rows for the fields that are unset.
 func jobRows(c *cmd.Call, j *carillonv1.Job) [][]string {
 	var next, redacted [][]string
 	if j.GetNextTime() != nil {
-		next = schedules.NextRows(j.GetNextTimes(), j.GetFiresPerDay(), j.GetNextTime())
+		next = nextRows(j.GetNextTimes(), j.GetFiresPerDay(), j.GetNextTime())
 	}
 	if j.GetRedacted() {
 		redacted = [][]string{cell.HiddenRow("payload, payload ref, headers and error text", c.WhyHidden())}
@@ -77,10 +75,10 @@ func jobRows(c *cmd.Call, j *carillonv1.Job) [][]string {
 		{"stopped by", strings.Join(j.GetStoppedBy(), ", ")},
 		{"queue", j.GetQueue()},
 		{"pause reason", j.GetPauseReason()},
-	}, pauses.Rows(j.GetPausedBy(), j.GetPauseUntil(), j.GetResumeRule()), [][]string{
+	}, queues.PauseRows(j.GetPausedBy(), j.GetPauseUntil(), j.GetResumeRule()), [][]string{
 		{"parked", shownIf(j.GetParked(), "yes: due, but its queue, its tenant or a matching rule is paused")},
-		{"schedule", schedules.Text(j.GetSchedule())},
-	}, schedules.Rows(j.GetSchedule()), next, [][]string{
+		{"schedule", scheduleText(j.GetSchedule())},
+	}, scheduleRows(j.GetSchedule()), next, [][]string{
 		{"runs", runsText(j)},
 		{"last run", lastRunText(j.GetLastRun(), executions.NewStates(c))},
 		{"last success", shownIf(j.GetLastSuccessTime() != nil, cell.Time(j.GetLastSuccessTime()))},
@@ -103,7 +101,7 @@ func jobRows(c *cmd.Call, j *carillonv1.Job) [][]string {
 		{"labels", cell.Pairs(j.GetLabels())},
 		{"headers", cell.Pairs(j.GetHeaders())},
 		{"at most once", shownIf(j.GetAtMostOnce(), "yes")},
-		{"retry", shownIf(!j.GetAtMostOnce(), retry.Text(j.GetRetry()))},
+		{"retry", shownIf(!j.GetAtMostOnce(), flags.RetryText(j.GetRetry()))},
 		{"lease", cell.Duration(j.GetLease())},
 		{"attempt timeout", cell.Duration(j.GetAttemptTimeout())},
 		{"run timeout", cell.Duration(j.GetRunTimeout())},
@@ -126,7 +124,7 @@ func shownIf(isSet bool, value any) string {
 // readSpec builds the definition of a job from its flags, leaving fields unset if their flags are.
 func readSpec(c *cli.Context) (spec *carillonv1.JobSpec, err error) {
 	spec = &carillonv1.JobSpec{}
-	if spec.Schedule, err = schedules.Read(c, nil); err != nil {
+	if spec.Schedule, err = readSchedule(c, nil); err != nil {
 		return nil, err
 	}
 	return spec, flags.Fill(c, spec, jobFields)

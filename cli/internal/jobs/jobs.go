@@ -11,8 +11,8 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/executions"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
-	"github.com/carillon-scheduler/carillon/cli/internal/pauses"
-	"github.com/carillon-scheduler/carillon/cli/internal/tasks"
+	"github.com/carillon-scheduler/carillon/cli/internal/queues"
+	"github.com/carillon-scheduler/carillon/cli/internal/selection"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -46,7 +46,7 @@ func Command() *cmd.Command {
 				Name: "pause", Usage: "Pause a job: stop it from firing and hold back its ready executions", ArgsUsage: "ID",
 				Examples: `# Pause for two hours and skip the occurrences missed meanwhile.
 					carillon jobs pause report --until 2h --resume none --reason 'database migration'`,
-				Flags:  append(pauses.Flags, flags.ExpectedVersion),
+				Flags:  append(queues.PauseFlags, flags.ExpectedVersion),
 				Action: cmd.Remote(pauseJob),
 			},
 			{
@@ -54,7 +54,7 @@ func Command() *cmd.Command {
 				Examples: `# Resume and run only the latest missed occurrence.
 					carillon jobs resume report --rule latest`,
 				Flags: []flags.Flag{
-					pauses.RuleFlag, flags.ExpectedVersion, flags.Bool("dry-run", "Only show how many missed occurrences would run or be skipped"),
+					queues.PauseRuleFlag, flags.ExpectedVersion, flags.Bool("dry-run", "Only show how many missed occurrences would run or be skipped"),
 				},
 				Action: cmd.Remote(resumeJob),
 			},
@@ -93,7 +93,7 @@ func getJob(ctx context.Context, c *cmd.Call) error {
 }
 
 func pauseJob(ctx context.Context, c *cmd.Call) error {
-	opts, err := pauses.Read(c.Context)
+	opts, err := queues.ReadPause(c.Context)
 	if err != nil {
 		return err
 	}
@@ -138,13 +138,13 @@ func deleteCommand() *cmd.Command {
 			# Count the jobs whose ID starts with import-, then delete them.
 			carillon jobs delete --prefix import- --dry-run
 			carillon jobs delete --prefix import-`,
-		Flags:  append([]flags.Flag{flags.ExpectedVersion}, tasks.JobFilterFlags("jobs")...),
+		Flags:  append([]flags.Flag{flags.ExpectedVersion}, selection.JobFilterFlags("jobs")...),
 		Action: cmd.Remote(deleteJob),
 	}
 }
 
 func deleteJob(ctx context.Context, c *cmd.Call) error {
-	filter, err := tasks.ReadJobFilter(c)
+	filter, err := selection.ReadJobFilter(c)
 	if err != nil {
 		return err
 	}
@@ -162,9 +162,9 @@ func deleteJobs(ctx context.Context, c *cmd.Call, filter *carillonv1.JobFilter) 
 		return c.Usagef("--expected-version applies to one job; give its ID instead of a filter")
 	}
 	req := &carillonv1.DeleteJobsRequest{Filter: filter, RequestId: c.String("request-id"), DryRun: c.Bool("dry-run")}
-	done := tasks.DoneLabel(c, "deleted")
-	task, err := c.Client.DeleteJobs(ctx, req, tasks.PrintingProgress(c, done))
-	return tasks.ShowResumable(c, done, req.RequestId, task, err)
+	done := selection.DoneLabel(c, "deleted")
+	task, err := c.Client.DeleteJobs(ctx, req, selection.PrintingProgress(c, done))
+	return selection.ShowResumableTask(c, done, req.RequestId, task, err)
 }
 
 // previewResume prints what resuming a job would do.

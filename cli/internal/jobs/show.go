@@ -10,7 +10,6 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/executions"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/cli/internal/schedules"
 	"github.com/carillon-scheduler/carillon/internal/text/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -59,7 +58,7 @@ func listJobs(ctx context.Context, c *cmd.Call) error {
 	states := executions.NewStates(c)
 	return cmd.ListNamed(c, "jobs", jobs, header, names, func(j *carillonv1.Job) []string {
 		return []string{
-			j.GetId(), cell.OrDash(j.GetQueue()), jobStateText(j), schedules.Text(j.GetSchedule()),
+			j.GetId(), cell.OrDash(j.GetQueue()), jobStateText(j), scheduleText(j.GetSchedule()),
 			cell.Time(j.GetNextTime()), runsText(j), lastRunCell(j.GetLastRun(), states),
 		}
 	})

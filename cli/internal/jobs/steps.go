@@ -8,9 +8,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
-	"github.com/carillon-scheduler/carillon/cli/internal/retry"
-	"github.com/carillon-scheduler/carillon/cli/manifest"
+	"github.com/carillon-scheduler/carillon/cli/internal/manifest"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/text/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -46,7 +46,7 @@ func stepRows(steps []*carillonv1.Step) (rows [][]string) {
 			{"content type", s.GetContentType()},
 			{"headers", cell.Pairs(s.GetHeaders())},
 			{"starts", shownIf(s.GetAtMostOnce(), "at most once")},
-			{"retry", retry.Text(s.GetRetry())},
+			{"retry", flags.RetryText(s.GetRetry())},
 			{"lease", cell.Duration(s.GetLease())},
 			{"attempt timeout", cell.Duration(s.GetAttemptTimeout())},
 		}) {

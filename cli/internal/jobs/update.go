@@ -11,7 +11,6 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/cli/internal/schedules"
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -32,7 +31,7 @@ func updateCommand() *cmd.Command {
 		Flags: slices.Concat([]flags.Flag{
 			flags.ExpectedVersion,
 			flags.Strings("clear", "Reset `FIELD` to its default, such as priority, retry.max-elapsed or labels.KEY; repeatable"),
-		}, schedules.Flags(), jobFields),
+		}, scheduleFlags(), jobFields),
 		Before: warnOfCommandTimeout, Action: cmd.Remote(updateJob),
 	}
 }
@@ -48,7 +47,7 @@ func updateJob(ctx context.Context, c *cmd.Call) error {
 		return err
 	}
 	given := &carillonv1.JobPatch{}
-	if given.Schedule, err = schedules.Read(c.Context, stored.GetSchedule()); err != nil {
+	if given.Schedule, err = readSchedule(c.Context, stored.GetSchedule()); err != nil {
 		return err
 	}
 	if err := flags.Fill(c.Context, given, jobFields); err != nil {
@@ -66,7 +65,7 @@ func updateJob(ctx context.Context, c *cmd.Call) error {
 		if stored, err = storedJob(ctx, c); err != nil {
 			return err
 		}
-		if given.Schedule, err = schedules.Read(c.Context, stored.GetSchedule()); err != nil {
+		if given.Schedule, err = readSchedule(c.Context, stored.GetSchedule()); err != nil {
 			return err
 		}
 	}
@@ -74,7 +73,7 @@ func updateJob(ctx context.Context, c *cmd.Call) error {
 
 // storedJob reads the job if a flag changes part of its schedule, and otherwise returns nil.
 func storedJob(ctx context.Context, c *cmd.Call) (*carillonv1.Job, error) {
-	if !slices.ContainsFunc(schedules.Flags(), func(f flags.Flag) bool { return c.IsSet(f.Name) }) {
+	if !slices.ContainsFunc(scheduleFlags(), func(f flags.Flag) bool { return c.IsSet(f.Name) }) {
 		return nil, nil
 	}
 	return c.Client.GetJob(ctx, &carillonv1.GetJobRequest{Id: c.Args().First(), Tenant: c.Tenant})

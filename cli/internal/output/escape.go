@@ -9,7 +9,7 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
-	"github.com/carillon-scheduler/carillon/internal/text/shellword"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
 
 // Escape replaces everything that a terminal would not show as itself with a Go escape sequence: control characters, line breaks,
@@ -94,7 +94,7 @@ func ShellWords(words ...string) string {
 	quoted := make([]string, len(words))
 	for i, word := range words {
 		if Escape(word) == word {
-			quoted[i] = shellword.Quote(word)
+			quoted[i] = usertext.ShellQuote(word)
 			continue
 		}
 		var b strings.Builder

@@ -10,7 +10,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/internal/text/shellword"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -60,7 +60,7 @@ func warnOfStalledSequences(c *cmd.Call, queues ...*carillonv1.Queue) {
 	for _, q := range queues {
 		if q.GetBacklog().GetStalledSequences() > 0 && !c.Print.JSON {
 			c.Print.Warnf("a dead letter has stalled a sequence in queue %s; in its tenant, see 'carillon dead-letters list --queue %[2]s' and "+
-				"'carillon executions list --state blocked --queue %[2]s'", q.GetName(), shellword.Quote(q.GetName()))
+				"'carillon executions list --state blocked --queue %[2]s'", q.GetName(), usertext.ShellQuote(q.GetName()))
 		}
 	}
 }

@@ -7,9 +7,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
-	"github.com/carillon-scheduler/carillon/cli/internal/poll"
-	"github.com/carillon-scheduler/carillon/cli/internal/settings"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -19,7 +18,7 @@ func drainQueue(ctx context.Context, c *cmd.Call) error {
 		Name: c.Args().First(), Queue: &carillonv1.QueuePatch{Draining: new(true)}, ExpectedVersion: c.Uint64("expected-version"),
 	})
 	if err != nil {
-		return settings.WithCreateHint(c, "queues", err)
+		return withCreateHint(c, "queues", err)
 	}
 	if err := c.Print.NotePending(res.GetPendingShards()); err != nil {
 		return err
@@ -43,10 +42,10 @@ func drainQueue(ctx context.Context, c *cmd.Call) error {
 				return err
 			}
 		}
-		err = poll.Sleep(ctx, max(poll.Interval, 4*time.Since(began))) // keep the server's counting below a fifth of the time
+		err = connection.Sleep(ctx, max(connection.PollInterval, 4*time.Since(began))) // keep the server's counting below a fifth of the time
 	}
 	if reported != "" && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return poll.NotDone("the drain", reported)
+		return connection.NotDone("the drain", reported)
 	}
 	return exit.Continuing(err, "the drain")
 }
@@ -62,7 +61,7 @@ func pollDrain(ctx context.Context, c *cmd.Call) (*carillonv1.Queue, error) {
 }
 
 func undrainQueue(ctx context.Context, c *cmd.Call) error {
-	return settings.WithStateHint("draining", changeQueue(ctx, c, &carillonv1.QueuePatch{Draining: new(false)}, nil))
+	return withStateHint("draining", changeQueue(ctx, c, &carillonv1.QueuePatch{Draining: new(false)}, nil))
 }
 
 // seemsEmpty reports whether no remaining work was counted in a draining queue. Recurring jobs may still add more.

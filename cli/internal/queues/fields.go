@@ -12,9 +12,6 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/cli/internal/pauses"
-	"github.com/carillon-scheduler/carillon/cli/internal/retry"
-	"github.com/carillon-scheduler/carillon/cli/internal/settings"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -27,24 +24,24 @@ var queueFields = slices.Concat([]flags.Flag{
 	flags.String("shed-after", "Load shedding: reject new work once a ready execution has waited for this `DURATION`"),
 	flags.String("attempt-timeout", "End an attempt after this `DURATION`, unless its job has an attempt timeout of its own").
 		Sets("attempt_timeout"),
-	settings.RetentionFlag,
-	settings.LabelsFlag,
+	retentionFlag,
+	labelsFlag,
 	flags.String("weights", "Ten comma-separated `WEIGHTS` that divide the workers among priorities 0 to 9").
 		Sets("priority_shares.weights").ReadWith(readWeights),
 	flags.Bool("strict", "Use strict priority instead of weights: the highest priority runs first").Sets("priority_shares.strict"),
 	flags.Int64("floor", "With --strict, the `PERCENT` of starts guaranteed to each lower priority, from 1 to 10").
 		DefaultText("1").Sets("priority_shares.floor_percent"),
 	flags.Int64("concurrency", "Concurrency limit: run at most `N` executions at once across the cluster; 0 means no limit").Sets("concurrency"),
-	settings.RateFlag,
+	rateFlag,
 	flags.Int64("key-concurrency", "Run at most `N` executions at once per fairness key"+keyScope+"; 0 means no limit").Sets("key_concurrency"),
-	flags.String("key-rate", "Limit execution starts to this `RATE` per fairness key"+keyScope).Sets("key_start_rate").ReadWith(settings.ReadRate),
+	flags.String("key-rate", "Limit execution starts to this `RATE` per fairness key"+keyScope).Sets("key_start_rate").ReadWith(readRate),
 	flags.Bool("exact-key-limits", "Keep the new jobs of each fairness key in one shard, so that its limits hold cluster-wide").Sets("exact_key_limits"),
-}, retry.Flags("retry policy, for the settings that a job omits:"))
+}, flags.RetryPolicy("retry policy, for the settings that a job omits:"))
 
 func showQueue(c *cmd.Call, q *carillonv1.Queue, pending []uint32) error {
-	rows := [][]string{{"name", q.GetName()}, {"paused", settings.PausedText(q.GetPaused(), q.GetPauseReason())}}
+	rows := [][]string{{"name", q.GetName()}, {"paused", pausedText(q.GetPaused(), q.GetPauseReason())}}
 	if q.GetPaused() {
-		rows = append(rows, pauses.Rows(q.GetPausedBy(), q.GetPauseUntil(), q.GetResumeRule())...)
+		rows = append(rows, PauseRows(q.GetPausedBy(), q.GetPauseUntil(), q.GetResumeRule())...)
 	}
 	if q.GetDraining() {
 		rows = append(rows, []string{"draining", "yes"})
@@ -58,11 +55,11 @@ func showQueue(c *cmd.Call, q *carillonv1.Queue, pending []uint32) error {
 	return c.Print.Change(q, slices.Concat(rows, countRows(q.GetBacklog()), [][]string{
 		{"retention", cell.Duration(q.GetRetention())}, {"dead retention", cell.Duration(q.GetDeadRetention())},
 		{"priority shares", sharesText(q.GetPriorityShares())},
-		{"concurrency", concurrencyText(q.GetConcurrency())}, {"start rate", settings.RateText(q.GetStartRate())},
+		{"concurrency", concurrencyText(q.GetConcurrency())}, {"start rate", rateText(q.GetStartRate())},
 		{"concurrency of a key", withKeyScope(q, concurrencyText(q.GetKeyConcurrency()), q.GetKeyConcurrency() > 0)},
-		{"start rate of a key", withKeyScope(q, settings.RateText(q.GetKeyStartRate()), q.GetKeyStartRate() != nil)},
+		{"start rate of a key", withKeyScope(q, rateText(q.GetKeyStartRate()), q.GetKeyStartRate() != nil)},
 		{"shed after", cell.Duration(q.GetShedAfter())}, {"attempt timeout", cell.Duration(q.GetAttemptTimeout())},
-		{"retry", cell.OrDash(retry.Text(q.GetRetry()))},
+		{"retry", cell.OrDash(flags.RetryText(q.GetRetry()))},
 		{"labels", cell.OrDash(cell.Pairs(q.GetLabels()))}, {"version", fmt.Sprint(q.GetVersion())},
 		{"created", cell.Time(q.GetCreateTime())}, {"updated", cell.Time(q.GetUpdateTime())},
 	}), pending)
@@ -115,13 +112,13 @@ func queueLimitsText(q *carillonv1.Queue) string {
 		set = append(set, fmt.Sprint("concurrency=", n))
 	}
 	if r := q.GetStartRate(); r != nil {
-		set = append(set, "rate="+settings.RateText(r))
+		set = append(set, "rate="+rateText(r))
 	}
 	if n := q.GetKeyConcurrency(); n > 0 {
 		set = append(set, fmt.Sprint("key-concurrency=", n))
 	}
 	if r := q.GetKeyStartRate(); r != nil {
-		set = append(set, "key-rate="+settings.RateText(r))
+		set = append(set, "key-rate="+rateText(r))
 	}
 	if q.GetExactKeyLimits() {
 		set = append(set, "exact-key-limits")

@@ -11,11 +11,9 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/cli/internal/pauses"
-	"github.com/carillon-scheduler/carillon/cli/internal/poll"
-	"github.com/carillon-scheduler/carillon/cli/internal/settings"
 	"github.com/carillon-scheduler/carillon/internal/text/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -46,7 +44,7 @@ func Command() *cmd.Command {
 					{Heading: "retention:", Names: "retention dead-retention"},
 					{Heading: "pausing:", Names: "paused until resume reason by"},
 				},
-				Flags:  slices.Concat(settings.PausedFlags, queueFields),
+				Flags:  slices.Concat(pausedFlags, queueFields),
 				Action: cmd.Remote(createQueue),
 			},
 			{
@@ -84,29 +82,29 @@ func Command() *cmd.Command {
 					{Heading: "priorities and overload:", Names: "weights strict floor shed-after"},
 					{Heading: "retention:", Names: "retention dead-retention"},
 				},
-				Flags:  slices.Concat([]flags.Flag{flags.ExpectedVersion, settings.ClearFlag}, queueFields),
+				Flags:  slices.Concat([]flags.Flag{flags.ExpectedVersion, clearFlag}, queueFields),
 				Action: cmd.Remote(updateQueue),
 			},
 			{
 				Name: "pause", Usage: "Pause a queue: stop its jobs from firing and its executions from being delivered", ArgsUsage: "NAME",
 				Examples: `# Pause the mail queue for 30 minutes.
 					carillon queues pause mail --until 30m --reason 'provider outage'`,
-				Flags:  append(pauses.Flags, flags.ExpectedVersion),
-				Action: cmd.Remote(settings.Pause("queues", changeQueue)),
+				Flags:  append(PauseFlags, flags.ExpectedVersion),
+				Action: cmd.Remote(pauseSettings("queues", changeQueue)),
 			},
 			{
 				Name: "resume", Usage: "Resume a paused queue", ArgsUsage: "NAME",
 				Examples: `# Resume and run every missed occurrence.
 					carillon queues resume mail --rule all`,
-				Flags:  []flags.Flag{pauses.RuleFlag, flags.ExpectedVersion},
-				Action: cmd.Remote(settings.Resume(changeQueue)),
+				Flags:  []flags.Flag{PauseRuleFlag, flags.ExpectedVersion},
+				Action: cmd.Remote(resumeSettings(changeQueue)),
 			},
 			{
 				Name: "drain", Usage: "Reject new work for a queue while its existing work finishes", ArgsUsage: "NAME",
 				Examples: `# Drain the mail queue and wait up to an hour for it to empty.
 					carillon queues drain mail --wait --timeout 1h`,
 				Flags:  []flags.Flag{flags.Bool("wait", "Wait until the queue is empty"), flags.ExpectedVersion},
-				Action: cmd.Remote(drainQueue), Timeout: poll.Timeout,
+				Action: cmd.Remote(drainQueue), Timeout: connection.PollTimeout,
 			},
 			{
 				Name: "undrain", Usage: "Let a draining queue accept new work again", ArgsUsage: "NAME",
@@ -129,12 +127,12 @@ func Command() *cmd.Command {
 
 func createQueue(ctx context.Context, c *cmd.Call) error {
 	q := &carillonv1.Queue{Name: c.Args().First()}
-	if err := settings.ReadNew(c.Context, q, queueFields); err != nil {
+	if err := readNew(c.Context, q, queueFields); err != nil {
 		return err
 	}
 	res, err := c.Client.CreateQueue(ctx, &carillonv1.CreateQueueRequest{Queue: q})
 	if err != nil {
-		return settings.WithUpdateHint(c, "queues", err)
+		return withUpdateHint(c, "queues", err)
 	}
 	return showQueue(c, res.GetQueue(), res.GetPendingShards())
 }
@@ -144,7 +142,7 @@ func getQueue(ctx context.Context, c *cmd.Call) error {
 		Name: c.Args().First(), WithCounts: true, CountAll: c.Bool("count-all"), Stale: c.Stale, MaxStaleness: c.MaxStaleness,
 	})
 	if err != nil {
-		return settings.WithCreateHint(c, "queues", err)
+		return withCreateHint(c, "queues", err)
 	}
 	if err := showQueue(c, q, nil); err != nil {
 		return err
@@ -183,7 +181,7 @@ func listQueues(ctx context.Context, c *cmd.Call) error {
 		blocked, sequences := sequenceTexts(b)
 		return []string{
 			q.GetName(), ready, oldest, claims,
-			settings.PausedText(q.GetPaused(), q.GetPauseReason()), drainingText(q), cell.Duration(q.GetRetention()), cell.Duration(q.GetDeadRetention()), version,
+			pausedText(q.GetPaused(), q.GetPauseReason()), drainingText(q), cell.Duration(q.GetRetention()), cell.Duration(q.GetDeadRetention()), version,
 			queueLimitsText(q), running, retrying, dead, blocked, sequences, suspendedText(b),
 		}
 	})
@@ -197,13 +195,13 @@ func listQueues(ctx context.Context, c *cmd.Call) error {
 
 func updateQueue(ctx context.Context, c *cmd.Call) error {
 	patch := &carillonv1.QueuePatch{}
-	mask, err := settings.ReadPatch(c.Context, patch, queueFields,
+	mask, err := readPatch(c.Context, patch, queueFields,
 		"retention", "dead_retention", "labels", "priority_shares", "concurrency", "start_rate", "key_concurrency",
 		"key_start_rate", "shed_after", "attempt_timeout", "retry", "exact_key_limits")
 	if err != nil {
 		return err
 	}
-	return settings.WithCreateHint(c, "queues", changeQueue(ctx, c, patch, mask))
+	return withCreateHint(c, "queues", changeQueue(ctx, c, patch, mask))
 }
 
 func changeQueue(ctx context.Context, c *cmd.Call, patch *carillonv1.QueuePatch, mask *fieldmaskpb.FieldMask) error {

@@ -10,10 +10,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/configfile"
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/events"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	"github.com/carillon-scheduler/carillon/cli/internal/outbox"
 	"github.com/carillon-scheduler/carillon/cli/internal/worker"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
@@ -72,7 +72,7 @@ func connectorsOf(c *cli.Context) []connector.Definition {
 }
 
 // readList adds the connectors in one list of the file at path to connectorsOf(c).
-func (k connectorKind) readList(c *cli.Context, path string, list configfile.Entry) error {
+func (k connectorKind) readList(c *cli.Context, path string, list input.ConfigEntry) error {
 	switch {
 	case len(list.Values) > 0:
 		return fmt.Errorf(`%s:%d: %s: must be a list whose entries begin with "- name: NAME"`, path, list.Line, list.Key)
@@ -94,7 +94,7 @@ func (k connectorKind) readList(c *cli.Context, path string, list configfile.Ent
 }
 
 // read treats an entry as the command line of the separate command, without the environment.
-func (k connectorKind) read(app *cli.App, path string, item configfile.Item) (connector.Definition, error) {
+func (k connectorKind) read(app *cli.App, path string, item input.ConfigItem) (connector.Definition, error) {
 	declared := flags.Merge([]flags.Flag{flags.String("name", "")}, k.flags())
 	c, settings, err := emptyCommandLine(app, declared)
 	if err != nil {

@@ -7,7 +7,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
-	"github.com/carillon-scheduler/carillon/cli/internal/memory"
 	"github.com/carillon-scheduler/carillon/node"
 )
 
@@ -17,7 +16,7 @@ func sizeMemory(c *cli.Context, config *node.Config, containerLimit func() (int6
 	previous := debug.SetMemoryLimit(-1)
 	restore = func() { debug.SetMemoryLimit(previous) }
 	budget, source := c.Int64("memory-bytes"), "--memory-bytes"
-	if budget != 0 && (budget < memory.MinBudget || budget > memory.MaxBudget) {
+	if budget != 0 && (budget < minMemoryBudget || budget > maxMemoryBudget) {
 		return nil, exit.Usagef(c, "--memory-bytes: must be 0, or between 256MiB and 2TiB, got %d", budget)
 	}
 	if budget == 0 {
@@ -29,11 +28,11 @@ func sizeMemory(c *cli.Context, config *node.Config, containerLimit func() (int6
 	if budget == 0 {
 		return restore, nil
 	}
-	if budget < memory.MinBudget {
+	if budget < minMemoryBudget {
 		config.Logger.Warn("the memory limit is below the minimum of 256 MiB, so the node may be killed under load", "limit_bytes", budget)
-		budget = memory.MinBudget
+		budget = minMemoryBudget
 	}
-	config.DueJobsBytes = memory.DueJobsFor(budget)
+	config.DueJobsBytes = dueJobsFor(budget)
 	caches := fitCaches(c, config, budget)
 	if caches.Peak() > budget*2/3 {
 		config.Logger.Warn("the caches leave too little memory; lower --cache-bytes, --memtable-bytes or --row-cache-bytes",
@@ -48,11 +47,11 @@ func sizeMemory(c *cli.Context, config *node.Config, containerLimit func() (int6
 }
 
 // fitCaches replaces the cache sizes in config that no flag has set, and returns the resulting sizes.
-func fitCaches(c *cli.Context, config *node.Config, budget int64) memory.Caches {
-	current := func() memory.Caches {
-		return memory.Caches{Block: config.CacheBytes, MemTable: config.MemTableBytes, Rows: config.RowCacheBytes}
+func fitCaches(c *cli.Context, config *node.Config, budget int64) cacheSizes {
+	current := func() cacheSizes {
+		return cacheSizes{Block: config.CacheBytes, MemTable: config.MemTableBytes, Rows: config.RowCacheBytes}
 	}
-	fitted := memory.CachesFor(budget, current())
+	fitted := cachesFor(budget, current())
 	if !c.IsSet("cache-bytes") {
 		config.CacheBytes = fitted.Block
 	}

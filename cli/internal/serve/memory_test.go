@@ -7,20 +7,18 @@ import (
 	"testing"
 
 	"github.com/urfave/cli/v2"
-
-	"github.com/carillon-scheduler/carillon/cli/internal/memory"
 )
 
 func TestServeSizesItsMemory(t *testing.T) {
 	const mib = 1 << 20
-	caches := func(block, memTable, rows int64) memory.Caches {
-		return memory.Caches{Block: block * mib, MemTable: memTable * mib, Rows: rows * mib}
+	caches := func(block, memTable, rows int64) cacheSizes {
+		return cacheSizes{Block: block * mib, MemTable: memTable * mib, Rows: rows * mib}
 	}
 	for name, tc := range map[string]struct {
 		flags, goMemLimit string
 		container         int64
 		unreadable        error
-		want              memory.Caches
+		want              cacheSizes
 		// budget is what the Go limit is derived from, or 0 if that limit must not change.
 		budget int64
 		logged string
@@ -58,7 +56,7 @@ func TestServeSizesItsMemory(t *testing.T) {
 				if want, ok := map[int64]int64{256 * mib: 16 * mib, 2048 * mib: 384 * mib}[tc.budget]; ok && config.DueJobsBytes != want {
 					t.Errorf("due jobs get %d bytes, want %d", config.DueJobsBytes, want)
 				}
-				got := memory.Caches{Block: config.CacheBytes, MemTable: config.MemTableBytes, Rows: config.RowCacheBytes}
+				got := cacheSizes{Block: config.CacheBytes, MemTable: config.MemTableBytes, Rows: config.RowCacheBytes}
 				if limit := debug.SetMemoryLimit(-1); got != tc.want || limit != wantLimit {
 					t.Errorf("got %+v and the Go limit %d, want %+v and %d", got, limit, tc.want, wantLimit)
 				}
@@ -78,7 +76,7 @@ func TestServeMemoryBytesHasLimits(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			restore, err := sizeMemory(c, &config, memory.ContainerLimit)
+			restore, err := sizeMemory(c, &config, containerMemoryLimit)
 			if err != nil {
 				return err
 			}

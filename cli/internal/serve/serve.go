@@ -14,8 +14,6 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/cli/internal/memory"
-	"github.com/carillon-scheduler/carillon/cli/internal/otlp"
 	"github.com/carillon-scheduler/carillon/node"
 )
 
@@ -143,7 +141,7 @@ func run(c *cli.Context, ownerToken string, ready func(address string, config no
 		log.close()
 		os.Exit(code)
 	}
-	restore, err := sizeMemory(c, &config, memory.ContainerLimit)
+	restore, err := sizeMemory(c, &config, containerMemoryLimit)
 	if err != nil {
 		return err
 	}
@@ -251,7 +249,7 @@ func readConfig(c *cli.Context) (node.Config, error) {
 
 // runWithTraces runs a node, and exports its traces if the environment asks for that. The last spans are sent after the node has stopped.
 func runWithTraces(c *cli.Context, config node.Config) error {
-	provider, stop, err := otlp.Start(c.Context, otlp.Server{Node: config.Name, Version: node.Version}, config.Logger)
+	provider, stop, err := startTracing(c.Context, tracedServer{Node: config.Name, Version: node.Version}, config.Logger)
 	if err != nil {
 		return exit.Usagef(c, "%s", err)
 	}

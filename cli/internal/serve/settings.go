@@ -15,10 +15,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
-	"github.com/carillon-scheduler/carillon/cli/internal/configfile"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/cli/internal/spelling"
+	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 )
 
@@ -181,7 +180,7 @@ func (o origins) readFile(c *cli.Context, settings []setting) error {
 	if path == "" {
 		return nil
 	}
-	entries, err := configfile.Read(path)
+	entries, err := input.ReadConfig(path)
 	if err != nil {
 		return err
 	}
@@ -199,7 +198,7 @@ func (o origins) readFile(c *cli.Context, settings []setting) error {
 }
 
 // setEntry sets the flag that a key of the file at path names. For an unknown key, it may also suggest one of otherKeys.
-func (o origins) setEntry(c *cli.Context, settings []setting, path string, entry configfile.Entry, otherKeys ...string) (err error) {
+func (o origins) setEntry(c *cli.Context, settings []setting, path string, entry input.ConfigEntry, otherKeys ...string) (err error) {
 	var keys []string
 	for _, s := range settings {
 		keys = append(keys, s.name())
@@ -208,7 +207,7 @@ func (o origins) setEntry(c *cli.Context, settings []setting, path string, entry
 	switch i := slices.Index(keys, entry.Key); {
 	case i < 0:
 		spelled := strings.ToLower(strings.ReplaceAll(strings.TrimLeft(entry.Key, "-"), "_", "-"))
-		return fmt.Errorf("%s: unknown key %q%s", origin, entry.Key, spelling.DidYouMean(spelled, append(keys, otherKeys...)))
+		return fmt.Errorf("%s: unknown key %q%s", origin, entry.Key, flags.DidYouMean(spelled, append(keys, otherKeys...)))
 	case entry.Key == configFlag:
 		err = errors.New("a configuration file cannot include another")
 	case len(entry.Items) > 0:

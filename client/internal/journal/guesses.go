@@ -6,7 +6,6 @@ import (
 	"math"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/client/internal/errcopy"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -30,7 +29,7 @@ type guessState struct {
 
 func newGuess() *stepError {
 	message := errMustGuess.Error()
-	return &stepError{isGuess: true, description: &errcopy.Description{Message: message}, failure: &carillonv1.JournalFailure{Error: message}}
+	return &stepError{isGuess: true, description: &errorDescription{Message: message}, failure: &carillonv1.JournalFailure{Error: message}}
 }
 
 func noteFor(step string) string { return withSuffix(step, " (added)") }

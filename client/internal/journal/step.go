@@ -11,7 +11,6 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/client/internal/errcopy"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -48,7 +47,7 @@ func (c *Call) Run(step Step) (*carillonv1.JournalEntry, error) {
 	if failure == nil {
 		return nil, c.Fail(err) // the handler must not compensate for a snooze
 	}
-	return nil, c.failWith(&stepError{failure: failure, description: errcopy.Describe(err), original: err, isCancellation: true})
+	return nil, c.failWith(&stepError{failure: failure, description: describeError(err), original: err, isCancellation: true})
 }
 
 // wasCancelledByHandler reports whether a step has ended without an outcome only because the handler has cancelled its context.
@@ -133,7 +132,7 @@ func (c *Call) callOnce(step Step) error {
 		}
 		failure.RunTime = runTime
 		if policy == nil {
-			return c.failWith(&stepError{failure: failure, description: errcopy.Describe(err), original: err})
+			return c.failWith(&stepError{failure: failure, description: describeError(err), original: err})
 		}
 		failure.Attempt, failure.Policy, failure.TimedOut = previous.GetFailures()+1, policy, timedOut
 		item.Entry = &carillonv1.RecordJournalItem_Failure{Failure: failure}

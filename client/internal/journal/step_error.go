@@ -13,7 +13,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/carillon-scheduler/carillon/client/internal/errcopy"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -25,9 +24,9 @@ var clientPath = path.Dir(path.Dir(reflect.TypeFor[details]().PkgPath()))
 
 // details is JournalFailure.details. All SDKs share Order, whose fraction places the error between two orders of the journal.
 type details struct {
-	Order          float64              `json:"order"`
-	Go             *errcopy.Description `json:"go,omitempty"`
-	IsCancellation bool                 `json:"cancellation,omitempty"`
+	Order          float64           `json:"order"`
+	Go             *errorDescription `json:"go,omitempty"`
+	IsCancellation bool              `json:"cancellation,omitempty"`
 }
 
 // stepError is what a step without a policy returns instead of its function's error. It answers errors.Is and errors.As from a
@@ -47,7 +46,7 @@ type stepError struct {
 
 	// mu guards the rest, and may be locked under the attempt's mutex.
 	mu          sync.Mutex
-	description *errcopy.Description
+	description *errorDescription
 	// original is nil in a replay. It is revealed once the handler has returned.
 	original               error
 	isRecorded, isRevealed bool

@@ -14,7 +14,7 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 	"go.opentelemetry.io/otel/propagation"
 
-	"github.com/carillon-scheduler/carillon/internal/api/failoverepoch"
+	"github.com/carillon-scheduler/carillon/internal/api/routing"
 	"github.com/carillon-scheduler/carillon/internal/base/h2conn"
 )
 
@@ -113,7 +113,7 @@ func WithEndpoint(ctx context.Context, u *url.URL) context.Context {
 // context and the highest failover epoch seen so far in its headers.
 type EndpointDoer struct {
 	Next  connecthttp.HTTPClient
-	epoch failoverepoch.Memory
+	epoch routing.FailoverMemory
 }
 
 // Do implements [connecthttp.HTTPClient].

@@ -12,8 +12,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protopath"
 	"google.golang.org/protobuf/reflect/protorange"
-
-	"github.com/carillon-scheduler/carillon/client/internal/jsoncheck"
 )
 
 // Decode returns in unknown the first field that it has ignored.
@@ -37,7 +35,7 @@ func Decode[T any](data []byte, contentType string) (payload T, unknown, err err
 	if IsProtobuf(contentType) {
 		return payload, nil, fmt.Errorf("content type is %s", contentType)
 	}
-	return jsoncheck.Unmarshal[T](data)
+	return unmarshalChecked[T](data)
 }
 
 func decodeMessage(data []byte, contentType string, message proto.Message) (unknown, err error) {
@@ -71,7 +69,7 @@ func Check[T any](value T) error {
 	if !isJSON[T]() {
 		return nil
 	}
-	return jsoncheck.Change(value)
+	return checkUnchanged(value)
 }
 
 // Rounding returns an error that names the fix if decoding data as a T rounds an integer.
@@ -79,7 +77,7 @@ func Rounding[T any](data []byte) error {
 	if !isJSON[T]() {
 		return nil
 	}
-	return jsoncheck.Rounding[T](data)
+	return checkRounding[T](data)
 }
 
 // isJSON reports whether T is converted by encoding/json.

@@ -15,8 +15,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/sqljobs"
-	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/dialect"
-	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/once"
+	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/tables"
 )
 
 var postgres = sqljobs.New(sqljobs.PostgreSQL)
@@ -57,12 +56,12 @@ func EnqueueInSequence(ctx context.Context, tx Execer, key string, jobs ...clien
 
 // Once calls f in a transaction that commits at most once for the execution; see [sqljobs.Jobs.Once].
 func Once(ctx context.Context, db DB, e *client.Execution, f func(pgx.Tx) ([]byte, error)) ([]byte, error) {
-	return records(db).Run(ctx, once.OfExecution(ctx, e), f)
+	return records(db).Run(ctx, tables.OfExecution(ctx, e), f)
 }
 
 // OnceKey calls f in a transaction that commits at most once for a business key; see [sqljobs.Jobs.OnceKey].
 func OnceKey(ctx context.Context, db DB, e *client.Execution, key string, f func(pgx.Tx) ([]byte, error)) ([]byte, error) {
-	return records(db).Run(ctx, once.OfKey(e, key), f)
+	return records(db).Run(ctx, tables.OfKey(e, key), f)
 }
 
 // PruneOnce deletes the records of Once and OnceKey that are older than age; see [sqljobs.Jobs.PruneOnce].
@@ -97,8 +96,8 @@ func (e execer) InTransaction() bool {
 	return true
 }
 
-func records(db DB) once.Table[pgx.Tx] {
-	return once.Table[pgx.Tx]{Driver: adapter{db}, SQL: dialect.PostgreSQL}
+func records(db DB) tables.OnceTable[pgx.Tx] {
+	return tables.OnceTable[pgx.Tx]{Driver: adapter{db}, SQL: tables.PostgreSQL}
 }
 
 // adapter implements sqljobs.Adapter.

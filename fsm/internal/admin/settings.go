@@ -6,16 +6,15 @@ package admin
 import (
 	"cmp"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/events"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
-	"github.com/carillon-scheduler/carillon/fsm/internal/result"
-	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
-	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
-	"github.com/carillon-scheduler/carillon/fsm/internal/usage"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -24,7 +23,7 @@ type SettingsWriter struct {
 	Tx       *txn.Tx
 	Timers   *txn.Timers
 	Settings *settings.Cache
-	Meter    *usage.Meter
+	Meter    *permits.UsageMeter
 	Permits  *permits.Limiter
 	Events   *events.Log
 	Tasks    *tasks.Registry

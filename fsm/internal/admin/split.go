@@ -1,10 +1,10 @@
 package admin
 
 import (
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/result"
-	"github.com/carillon-scheduler/carillon/fsm/internal/split"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/partition"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -19,7 +19,7 @@ func BeginSplit(tx *txn.Tx, s *storagev1.Split) *result.Refusal {
 	switch r := validSplit(tx, s); {
 	case r != nil:
 		return r
-	case split.Same(tx.Meta.Split, s):
+	case partition.SameSplit(tx.Meta.Split, s):
 		return nil
 	case s.Heir <= tx.Meta.CancelledHeir:
 		return result.Refuse(result.FailedPrecondition, "the split into shards %d and %d was cancelled", s.Heir, s.Other)
@@ -51,7 +51,7 @@ func SealSplit(tx *txn.Tx, s *storagev1.Split, index uint64, isAlone bool) *resu
 	if r := validSplit(tx, s); r != nil {
 		return r
 	}
-	if !split.Same(tx.Meta.Split, s) {
+	if !partition.SameSplit(tx.Meta.Split, s) {
 		return result.Refuse(result.FailedPrecondition, "the split into shards %d and %d is not running", s.Heir, s.Other)
 	}
 	tx.Meta.Seal = &storagev1.Seal{Index: index, Term: tx.Meta.LeaderTerm, AtMs: tx.Meta.ClockMs}
@@ -61,10 +61,10 @@ func SealSplit(tx *txn.Tx, s *storagev1.Split, index uint64, isAlone bool) *resu
 // RefuseSealed returns the refusal of a command to the shard that s has sealed, or nil if the command
 // repeats a step of that split.
 func RefuseSealed(s *storagev1.Split, c *storagev1.Command) *result.Refusal {
-	if split.Same(s, c.GetBeginSplit().GetSplit()) || split.Same(s, c.GetSealSplit().GetSplit()) {
+	if partition.SameSplit(s, c.GetBeginSplit().GetSplit()) || partition.SameSplit(s, c.GetSealSplit().GetSplit()) {
 		return nil
 	}
-	return split.SealedRefusal(s)
+	return partition.SealedRefusal(s)
 }
 
 func validSplit(tx *txn.Tx, s *storagev1.Split) *result.Refusal {

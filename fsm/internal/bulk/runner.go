@@ -7,23 +7,23 @@ import (
 	"bytes"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/filters"
 	"github.com/carillon-scheduler/carillon/fsm/internal/deadletters"
 	"github.com/carillon-scheduler/carillon/fsm/internal/events"
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
-	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/recurring"
-	"github.com/carillon-scheduler/carillon/fsm/internal/result"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/runs"
-	"github.com/carillon-scheduler/carillon/fsm/internal/search"
-	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
-	"github.com/carillon-scheduler/carillon/fsm/internal/usage"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/runs"
+	"github.com/carillon-scheduler/carillon/fsm/search"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -34,7 +34,7 @@ const maxSelectionBytes = 64 << 10
 type Runner struct {
 	Tx          *txn.Tx
 	Settings    *settings.Cache
-	Meter       *usage.Meter
+	Meter       *permits.UsageMeter
 	Status      *jobstore.Status
 	Events      *events.Log
 	Tasks       *tasks.Registry

@@ -1,7 +1,7 @@
 package executions
 
 import (
-	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 

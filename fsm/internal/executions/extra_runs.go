@@ -4,9 +4,9 @@ import (
 	"bytes"
 	"encoding/binary"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 

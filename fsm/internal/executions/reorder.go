@@ -1,9 +1,9 @@
 package executions
 
 import (
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 )
 
 // ReorderReady continues to move the ready rows that were stored below bound.DueOrderLevel to the keys of their due times. It reads up

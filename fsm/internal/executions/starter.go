@@ -3,19 +3,18 @@ package executions
 import (
 	"cmp"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/events"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
-	"github.com/carillon-scheduler/carillon/fsm/internal/result"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/runs"
-	"github.com/carillon-scheduler/carillon/fsm/internal/sequences"
-	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
-	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/runs"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -30,7 +29,7 @@ type Starter struct {
 	Events     *events.Log
 	Tasks      *tasks.Registry
 	Executions *Store
-	Sequences  *sequences.Index
+	Sequences  *runs.Sequences
 	Runs       *runs.Table
 
 	// leases are those granted by the current command.

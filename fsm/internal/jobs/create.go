@@ -6,21 +6,21 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/events"
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/recurring"
-	"github.com/carillon-scheduler/carillon/fsm/internal/result"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/search"
-	"github.com/carillon-scheduler/carillon/fsm/internal/sequences"
-	"github.com/carillon-scheduler/carillon/fsm/internal/series"
-	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
-	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/runs"
+	"github.com/carillon-scheduler/carillon/fsm/search"
+	"github.com/carillon-scheduler/carillon/fsm/series"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -36,7 +36,7 @@ type Creator struct {
 	Scheduler  *recurring.Scheduler
 	Updater    *Updater
 	UniqueKeys *UniqueKeys
-	Sequences  *sequences.Index
+	Sequences  *runs.Sequences
 
 	// Scratch space. Rows are encoded from these and never refer to them.
 	job       storagev1.Job

@@ -4,7 +4,7 @@ import (
 	"math"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 )
 
 func TestNewerJobsOfAKeySortFirst(t *testing.T) {

@@ -4,15 +4,15 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/filters"
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
-	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
-	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 

@@ -5,13 +5,13 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/result"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/search"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/search"
 	"github.com/carillon-scheduler/carillon/internal/api/idhash"
 	"github.com/carillon-scheduler/carillon/internal/api/jobheader"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"

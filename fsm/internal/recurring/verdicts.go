@@ -4,10 +4,10 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/events"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/series"
-	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/series"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 

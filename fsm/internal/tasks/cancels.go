@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/search"
+	"github.com/carillon-scheduler/carillon/fsm/filters"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/search"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 

@@ -3,9 +3,9 @@ package tasks
 import (
 	"bytes"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/filters"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 

@@ -1,6 +1,6 @@
 package txn
 
-import "github.com/carillon-scheduler/carillon/fsm/internal/bound"
+import "github.com/carillon-scheduler/carillon/fsm/bound"
 
 // LastResumedMS returns when the shard last resumed service, after a leader change or a stall that the entry reports.
 func (tx *Tx) LastResumedMS() int64 { return max(tx.Meta.LeaderSinceMs, tx.ResumedMS) }

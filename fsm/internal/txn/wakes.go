@@ -1,8 +1,6 @@
 package txn
 
-import (
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-)
+import "github.com/carillon-scheduler/carillon/fsm/keys"
 
 // workBytes is how much data counts as one unit of Tx.Work in Charge, so that MaxBatch units are about 1 MiB.
 const workBytes = 1 << 10

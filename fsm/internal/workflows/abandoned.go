@@ -3,8 +3,8 @@ package workflows
 import (
 	"bytes"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 

@@ -3,8 +3,8 @@ package workflows
 import (
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	"github.com/carillon-scheduler/carillon/internal/api/jobheader"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )

@@ -7,13 +7,12 @@
 package workflows
 
 import (
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
-	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/runs"
-	"github.com/carillon-scheduler/carillon/fsm/internal/search"
-	"github.com/carillon-scheduler/carillon/fsm/internal/sequences"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/runs"
+	"github.com/carillon-scheduler/carillon/fsm/search"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -21,7 +20,7 @@ import (
 type Waker struct {
 	Tx         *txn.Tx
 	Wakes      *txn.Wakes
-	Sequences  *sequences.Index
+	Sequences  *runs.Sequences
 	Runs       *runs.Table
 	Executions *executions.Store
 	Starter    *executions.Starter

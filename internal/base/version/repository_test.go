@@ -46,7 +46,7 @@ func TestThePackagesHaveTheVersionOfTheSource(t *testing.T) {
 		{"examples/node/package-lock.json", npmPackage, Source},
 		{"deploy/helm/carillon/Chart.yaml", `^version: (.*)`, Source},
 		{"deploy/helm/carillon/Chart.yaml", `^appVersion: "(.*)"`, Source},
-		{"internal/api/openapi/openapi.json", `"title": "Carillon",\s+"version": "(.*)"`, Source},
+		{"rpc/openapi/openapi.json", `"title": "Carillon",\s+"version": "(.*)"`, Source},
 	} {
 		for _, got := range find(t, c.file, c.pattern) {
 			if got != c.want {

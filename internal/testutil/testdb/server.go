@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/base/dburl"
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
 	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
@@ -68,7 +67,7 @@ func startMySQL() (*server, error) {
 }
 
 func newServer(urlPrefix string) (*server, error) {
-	address, err := freeport.Addr()
+	address, err := launch.FreeAddr()
 	if err != nil {
 		return nil, err
 	}

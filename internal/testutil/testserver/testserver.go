@@ -8,9 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
 	"github.com/carillon-scheduler/carillon/internal/launch"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
 )
 
 const startTimeout = 3 * time.Minute
@@ -18,7 +16,7 @@ const startTimeout = 3 * time.Minute
 // Addr reserves a loopback address, which a server can keep across restarts.
 func Addr(t testing.TB) string {
 	t.Helper()
-	addr, err := freeport.Addr()
+	addr, err := launch.FreeAddr()
 	check(t, err)
 	return addr
 }
@@ -26,7 +24,7 @@ func Addr(t testing.TB) string {
 // Serve starts a single node with additional flags, and waits until it is ready.
 func Serve(t testing.TB, args ...string) *launch.Server {
 	t.Helper()
-	s := &launch.Server{Binary: testbinary.Path(t), Dir: t.TempDir(), Addr: Addr(t), Args: args}
+	s := &launch.Server{Binary: Binary(t), Dir: t.TempDir(), Addr: Addr(t), Args: args}
 	Run(t, s)
 	return s
 }
@@ -34,7 +32,7 @@ func Serve(t testing.TB, args ...string) *launch.Server {
 // ServeCluster starts the nodes n1, n2 and so on with additional flags, and waits until they are ready.
 func ServeCluster(t testing.TB, n int, args ...string) []*launch.Server {
 	t.Helper()
-	c, err := launch.NewCluster(testbinary.Path(t), t.TempDir(), n, args...)
+	c, err := launch.NewCluster(Binary(t), t.TempDir(), n, args...)
 	check(t, err)
 	Run(t, c.Nodes...)
 	return c.Nodes

@@ -1,5 +1,5 @@
 // Package userinput parses values as people write them: durations, times, enum names, numbers, base64 and the shorthands of a
-// schedule. Flags (package cli), job files (cli/manifest), imports and REST (rpc) all use it, so that a form accepted in one is
+// schedule. Flags (package cli), job files (cli/internal/manifest), imports and REST (rpc) all use it, so that a form accepted in one is
 // accepted in all.
 //
 // An ambiguous value is an error that names the cause and the remedy. The text of an error begins with the quoted value, so a

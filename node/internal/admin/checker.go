@@ -10,13 +10,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/fsm/check"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/node/split"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -251,19 +251,19 @@ func (v *Checker) check(ctx context.Context, job checkJob) (found *clusterv1.Ver
 	if split.IsCopyVerification(request.ID) {
 		return v.checkCopy(ctx, request, slowSource{job.rows, r.step})
 	}
-	found.Digest, found.Rows = fsm.Digest(r)
-	note := func(v fsm.Violation) {
+	found.Digest, found.Rows = check.Digest(r)
+	note := func(v check.Violation) {
 		found.ViolationCount++
 		if len(found.Violations) < maxViolations {
 			found.Violations = append(found.Violations, &clusterv1.Violation{Rule: v.Rule, Key: v.Key, Detail: v.Detail})
 		}
 	}
-	fsm.Check(r, note)
+	check.Shard(r, note)
 	if found.ViolationCount == 0 { // otherwise the rows may not be decodable
 		v.schedules.Check(r, request.Index, note)
 	}
 	if m := v.shards.Current(); !m.IsRetired(request.Shard) { // a parent's slots have passed to its children since the snapshot
-		fsm.CheckSlots(r, request.Shard, m.ShardOf, note)
+		check.Slots(r, request.Shard, m.ShardOf, note)
 	}
 	if err := errors.Join(r.Err(), context.Cause(ctx)); err != nil {
 		return nil, err

@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -108,7 +108,7 @@ func TestVerifierWaitsAsLongAsACheckProgresses(t *testing.T) {
 }
 
 func TestCheckReportsAJobOfAnotherShard(t *testing.T) {
-	request, rows := snapshotOf(t, 0, fsm.JobKey("t", "j"))
+	request, rows := snapshotOf(t, 0, keys.Job("t", "j"))
 	v := NewChecker(nil, builtinSchedules(), shard.NewLiveMap(shard.EvenMap(1, 4)), 100)
 	found, err := v.check(t.Context(), checkJob{request, rows})
 	if err != nil || !strings.Contains(found.String(), "belongs to shard 4") {

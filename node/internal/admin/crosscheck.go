@@ -10,11 +10,16 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 const (
@@ -40,25 +45,25 @@ type CrossChecker struct {
 	Map    *shard.LiveMap
 }
 
-// settings holds settings by the key of their row in a shard.
-type settings map[string]control.Setting
+// settingsByName holds settings by the key of their row in a shard.
+type settingsByName map[string]control.Setting
 
 // Check compares a shard's settings with the control plane's, and sums the permits of the limits that the shard coordinates. If it
 // returns an error, the violations are those that it has found so far.
-func (c *CrossChecker) Check(ctx context.Context, id uint32) ([]fsm.Violation, error) {
+func (c *CrossChecker) Check(ctx context.Context, id uint32) ([]check.Violation, error) {
 	desired, violations, err := c.checkSettings(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	exceeded, err := shard.WithMap(c.Map, func(m *shard.Map) ([]fsm.Violation, error) {
+	exceeded, err := shard.WithMap(c.Map, func(m *shard.Map) ([]check.Violation, error) {
 		return c.checkPermits(ctx, m.Shards(), limitsCoordinatedBy(m, id, desired))
 	})
 	return append(violations, exceeded...), err
 }
 
 // checkSettings returns the control plane's settings, and a violation for each that differs in the shard and stays unchanged there.
-func (c *CrossChecker) checkSettings(ctx context.Context, shard uint32) (desired settings, violations []fsm.Violation, err error) {
-	var stuck settings // the shard's values; a zero Setting is one that it lacks
+func (c *CrossChecker) checkSettings(ctx context.Context, shard uint32) (desired settingsByName, violations []check.Violation, err error) {
+	var stuck settingsByName // the shard's values; a zero Setting is one that it lacks
 	for round := range settingsComparisons {
 		if round > 0 {
 			if err := loop.Sleep(ctx, crossCheckPause); err != nil {
@@ -88,7 +93,7 @@ func (c *CrossChecker) checkSettings(ctx context.Context, shard uint32) (desired
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(stuck)) {
-		violations = append(violations, fsm.Violation{Rule: fsm.RuleSettings, Key: []byte(key), Detail: describeDifference(stuck[key], desired[key])})
+		violations = append(violations, check.Violation{Rule: check.RuleSettings, Key: []byte(key), Detail: describeDifference(stuck[key], desired[key])})
 	}
 	return desired, violations, nil
 }
@@ -112,32 +117,32 @@ func sameSetting(a, b control.Setting) bool {
 }
 
 // add takes ownership of one. It drops the mark that each shard sets in its own row when a timed pause has ended.
-func (s settings) add(one control.Setting) {
+func (s settingsByName) add(one control.Setting) {
 	if pause := cmp.Or(one.Queue.GetPause(), one.Tenant.GetPause(), one.Rule.GetPause()); pause != nil {
 		pause.Over = false
 	}
 	switch one.Kind() {
 	case control.Queue:
-		s[string(fsm.QueueKey(one.Name()))] = one
+		s[string(keys.Queue(one.Name()))] = one
 	case control.Tenant:
-		s[string(fsm.TenantKey(one.Name()))] = one
+		s[string(keys.Tenant(one.Name()))] = one
 	case control.PauseRule:
-		s[string(fsm.PauseRuleKey(one.Name()))] = one
+		s[string(keys.PauseRule(one.Name()))] = one
 	}
 }
 
-func (c *CrossChecker) appliedSettings(ctx context.Context, shard uint32) (applied settings, floor uint64, err error) {
-	err = c.view(ctx, shard, func(r fsm.Reader) {
-		applied, floor = settings{}, fsm.ReadMeta(r).GetSettingsFloor()
-		fsm.ScanQueues(r, func(q *storagev1.QueueSettings) { applied.add(control.Setting{Queue: q}) })
-		fsm.ScanTenants(r, func(t *storagev1.TenantSettings) { applied.add(control.Setting{Tenant: t}) })
-		fsm.ScanPauseRules(r, func(rule *storagev1.PauseRule) { applied.add(control.Setting{Rule: rule}) })
+func (c *CrossChecker) appliedSettings(ctx context.Context, shard uint32) (applied settingsByName, floor uint64, err error) {
+	err = c.view(ctx, shard, func(r rows.Reader) {
+		applied, floor = settingsByName{}, rows.ReadMeta(r).GetSettingsFloor()
+		settings.ScanQueues(r, func(q *storagev1.QueueSettings) { applied.add(control.Setting{Queue: q}) })
+		settings.ScanTenants(r, func(t *storagev1.TenantSettings) { applied.add(control.Setting{Tenant: t}) })
+		settings.ScanPauseRules(r, func(rule *storagev1.PauseRule) { applied.add(control.Setting{Rule: rule}) })
 	})
 	return applied, floor, err
 }
 
-func (c *CrossChecker) desiredSettings(ctx context.Context) (settings, error) {
-	desired := settings{}
+func (c *CrossChecker) desiredSettings(ctx context.Context) (settingsByName, error) {
+	desired := settingsByName{}
 	for _, kind := range control.SettingKinds {
 		err := retryRead(ctx, func(ctx context.Context) error {
 			list, err := c.Plane.ListSettings(ctx, kind)
@@ -160,12 +165,12 @@ type limitName struct {
 }
 
 // limitsCoordinatedBy returns the cluster-wide limits whose permits a shard distributes.
-func limitsCoordinatedBy(m *shard.Map, id uint32, all settings) map[limitName]*storagev1.Limits {
+func limitsCoordinatedBy(m *shard.Map, id uint32, all settingsByName) map[limitName]*storagev1.Limits {
 	limits := map[limitName]*storagev1.Limits{}
 	for _, one := range all {
-		n, l := limitName{storagev1.LimitOf_LIMIT_OF_QUEUE, one.Name()}, fsm.QueueLimits(one.Queue)
+		n, l := limitName{storagev1.LimitOf_LIMIT_OF_QUEUE, one.Name()}, settings.QueueLimits(one.Queue)
 		if one.Kind() == control.Tenant {
-			n.of, l = storagev1.LimitOf_LIMIT_OF_TENANT, fsm.TenantLimits(one.Tenant)
+			n.of, l = storagev1.LimitOf_LIMIT_OF_TENANT, settings.TenantLimits(one.Tenant)
 		}
 		if (l.GetConcurrency() > 0 || l.GetRate() != nil) && m.ShardOf(n.of.String(), n.name) == id {
 			limits[n] = l
@@ -180,7 +185,7 @@ type heldPermits map[limitName]map[uint32]*storagev1.Permits
 // checkPermits reports the limits whose permits sum to more than they allow. A permit that moves between two shards can be seen in
 // both. So an excess is confirmed by reading every shard again: the grants that are unchanged were all held at the same time, between
 // the two readings.
-func (c *CrossChecker) checkPermits(ctx context.Context, ids []uint32, limits map[limitName]*storagev1.Limits) ([]fsm.Violation, error) {
+func (c *CrossChecker) checkPermits(ctx context.Context, ids []uint32, limits map[limitName]*storagev1.Limits) ([]check.Violation, error) {
 	if len(limits) == 0 {
 		return nil, nil
 	}
@@ -204,8 +209,8 @@ func (c *CrossChecker) readPermits(ctx context.Context, ids []uint32, limits map
 		held[n] = map[uint32]*storagev1.Permits{}
 	}
 	return held, shard.Each(ctx, ids, 1, func(ctx context.Context, id uint32) error { // one at a time, because they share held
-		return c.view(ctx, id, func(r fsm.Reader) {
-			fsm.ScanPermits(r, func(p fsm.PermitRef) bool {
+		return c.view(ctx, id, func(r rows.Reader) {
+			permits.Scan(r, func(p result.PermitRef) bool {
 				if n := (limitName{p.Of, p.Name}); limits[n] != nil && limits[n].Era == p.Permits.Era {
 					held[n][id] = p.Permits
 				}
@@ -216,7 +221,7 @@ func (c *CrossChecker) readPermits(ctx context.Context, ids []uint32, limits map
 }
 
 // excesses returns a violation for each limit that the permits exceed, ordered by key.
-func (h heldPermits) excesses(limits map[limitName]*storagev1.Limits) (violations []fsm.Violation) {
+func (h heldPermits) excesses(limits map[limitName]*storagev1.Limits) (violations []check.Violation) {
 	for n, l := range limits {
 		var concurrency, parts uint64
 		for _, p := range h[n] {
@@ -229,21 +234,21 @@ func (h heldPermits) excesses(limits map[limitName]*storagev1.Limits) (violation
 		switch {
 		case l.Concurrency > 0 && concurrency > uint64(l.Concurrency):
 			detail = fmt.Sprintf("the shards hold %d permits of %s %q, whose concurrency limit is %d", concurrency, kind, n.name, l.Concurrency)
-		case l.Rate != nil && parts > uint64(fsm.RateParts(l.Rate)):
-			detail = fmt.Sprintf("the shards hold %d shares of the rate limit of %s %q, which has %d", parts, kind, n.name, fsm.RateParts(l.Rate))
+		case l.Rate != nil && parts > uint64(permits.RateParts(l.Rate)):
+			detail = fmt.Sprintf("the shards hold %d shares of the rate limit of %s %q, which has %d", parts, kind, n.name, permits.RateParts(l.Rate))
 		default:
 			continue
 		}
-		violations = append(violations, fsm.Violation{Rule: fsm.RulePermits, Key: fsm.GrantsKey(n.of, n.name), Detail: detail})
+		violations = append(violations, check.Violation{Rule: check.RulePermits, Key: keys.Grants(n.of, n.name), Detail: detail})
 	}
-	slices.SortFunc(violations, func(a, b fsm.Violation) int { return slices.Compare(a.Key, b.Key) })
+	slices.SortFunc(violations, func(a, b check.Violation) int { return slices.Compare(a.Key, b.Key) })
 	return violations
 }
 
 // view calls read, possibly several times, with the current rows of a shard.
-func (c *CrossChecker) view(ctx context.Context, id uint32, read func(fsm.Reader)) error {
+func (c *CrossChecker) view(ctx context.Context, id uint32, read func(rows.Reader)) error {
 	err := retryRead(ctx, func(ctx context.Context) error {
-		return c.Viewer.View(ctx, id, false, func(r fsm.Reader) error { return shard.CatchCorrupt(func() { read(r) }) })
+		return c.Viewer.View(ctx, id, false, func(r rows.Reader) error { return shard.CatchCorrupt(func() { read(r) }) })
 	})
 	if err != nil {
 		return fmt.Errorf("read shard %d: %w", id, err)

@@ -8,11 +8,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -29,7 +30,7 @@ func newTwoShards(t *testing.T) *twoShards {
 	return &twoShards{t: t, plane: control.NewMemory(), engine: store.OpenMemory()}
 }
 
-func (c *twoShards) View(_ context.Context, shard uint32, _ bool, fn func(fsm.Reader) error) error {
+func (c *twoShards) View(_ context.Context, shard uint32, _ bool, fn func(rows.Reader) error) error {
 	if c.beforeView != nil {
 		c.beforeView(shard)
 	}
@@ -56,13 +57,13 @@ func (c *twoShards) putQueue(q *storagev1.QueueSettings, shards ...uint32) *stor
 		c.t.Fatal(err)
 	}
 	for _, shard := range shards {
-		c.set(shard, fsm.QueueKey("q"), stored.Queue)
+		c.set(shard, keys.Queue("q"), stored.Queue)
 	}
 	return stored.Queue
 }
 
 func (c *twoShards) permit(shard uint32, p *storagev1.Permits) {
-	c.set(shard, fsm.PermitKey(storagev1.LimitOf_LIMIT_OF_QUEUE, "q"), p)
+	c.set(shard, keys.Permits(storagev1.LimitOf_LIMIT_OF_QUEUE, "q"), p)
 }
 
 // want checks shard 1 and expects a result, and a problem that contains text.
@@ -83,7 +84,7 @@ func (c *twoShards) want(result backend.VerifyResult, text string) {
 func TestSettingsThatStayDifferentAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTwoShards(t)
-		c.set(1, fsm.QueueKey("q"), &storagev1.QueueSettings{Name: "q", Version: 1, Paused: true})
+		c.set(1, keys.Queue("q"), &storagev1.QueueSettings{Name: "q", Version: 1, Paused: true})
 		c.want(backend.VerifyWrong, `the control plane lacks the settings of queue "q"`)
 		q := c.putQueue(&storagev1.QueueSettings{})
 		c.want(backend.VerifyWrong, `version 1 of queue "q" differs`)
@@ -104,17 +105,17 @@ func TestSettingsInFlightAndEndedPausesAreAccepted(t *testing.T) {
 		q, began := c.putQueue(&storagev1.QueueSettings{Paused: true, Pause: &storagev1.Pause{UntilMs: 1}}), time.Now()
 		c.beforeView = func(shard uint32) { // the change arrives just in time
 			if time.Since(began) >= (settingsComparisons-1)*crossCheckPause {
-				c.set(shard, fsm.QueueKey("q"), q)
+				c.set(shard, keys.Queue("q"), q)
 			}
 		}
 		c.want(backend.VerifyOK, "")
 		c.beforeView = func(shard uint32) { // the shard is always one change behind
-			c.set(shard, fsm.QueueKey("q"), q)
+			c.set(shard, keys.Queue("q"), q)
 			q = c.putQueue(q)
 		}
 		c.want(backend.VerifyOK, "")
 		c.beforeView, q.Pause.Over = nil, true
-		c.set(1, fsm.QueueKey("q"), q)
+		c.set(1, keys.Queue("q"), q)
 		c.want(backend.VerifyOK, "")
 	})
 }
@@ -148,7 +149,7 @@ func TestUnreadableSettingsLeaveAVerificationIncomplete(t *testing.T) {
 		c := newTwoShards(t)
 		c.plane.SetUnavailable(true)
 		c.want(backend.VerifyIncomplete, "read the control plane's settings")
-		c.beforeView = func(shard uint32) { c.set(shard, fsm.QueueKey("q"), undecodable{}) }
+		c.beforeView = func(shard uint32) { c.set(shard, keys.Queue("q"), undecodable{}) }
 		c.want(backend.VerifyIncomplete, "read shard 1: corrupt row")
 	})
 }
@@ -163,7 +164,7 @@ func TestAShardMayLackOnlyATombstoneThatItHasForgotten(t *testing.T) {
 		c.putQueue(&storagev1.QueueSettings{})
 		c.putQueue(&storagev1.QueueSettings{Version: 1, Deleted: true})
 		c.want(backend.VerifyWrong, "the shard lacks")
-		c.set(1, fsm.MetaKey(), &storagev1.Meta{SettingsFloor: 2})
+		c.set(1, keys.Meta(), &storagev1.Meta{SettingsFloor: 2})
 		c.want(backend.VerifyOK, "")
 	})
 }

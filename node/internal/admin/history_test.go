@@ -9,9 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // startHistory runs the history of a node that has replicas of shards 1 and 2, leads some of them, and verifies hourly.

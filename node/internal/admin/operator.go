@@ -16,14 +16,14 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // Operator implements backend.Operator: it transfers leaderships, and drains, removes and replaces nodes. It records the desired state
@@ -60,7 +60,7 @@ type operation struct {
 // operate begins an operation by reading the current placement from the control plane.
 func (op *Operator) operate(ctx context.Context) (*operation, error) {
 	if !op.Clustered {
-		return nil, gateway.Refuse(fsm.FailedPrecondition, "", "this node is the whole cluster, so there is no other node to move replicas or leaderships to")
+		return nil, gateway.Refuse(result.FailedPrecondition, "", "this node is the whole cluster, so there is no other node to move replicas or leaderships to")
 	}
 	view, err := op.Plane.Placement(ctx)
 	if err != nil {
@@ -86,7 +86,7 @@ func controlError(err error) error {
 		return &shard.Unavailable{Reason: err.Error(), RetryAfter: time.Second}
 	}
 	if errors.Is(err, control.ErrStoreGone) {
-		return gateway.Refuse(fsm.FailedPrecondition, "node", "the node's store has been declared gone: start the node with an empty data directory")
+		return gateway.Refuse(result.FailedPrecondition, "node", "the node's store has been declared gone: start the node with an empty data directory")
 	}
 	return err
 }
@@ -104,7 +104,7 @@ func (o *operation) find(field, name string) (control.StoreRecord, error) {
 		}
 	}
 	if found.UUID == "" {
-		return found, gateway.Refuse(fsm.NotFound, field, "there is no node or store %q", name)
+		return found, gateway.Refuse(result.NotFound, field, "there is no node or store %q", name)
 	}
 	return found, nil
 }
@@ -153,7 +153,7 @@ func (op *Operator) TransferLeaders(ctx context.Context, req backend.TransferReq
 			return nil, err
 		}
 		if !o.isAvailable(to.UUID) {
-			return nil, gateway.Refuse(fsm.FailedPrecondition, "to", "node %s is %s and cannot become a leader", to.Name, describeState(to))
+			return nil, gateway.Refuse(result.FailedPrecondition, "to", "node %s is %s and cannot become a leader", to.Name, describeState(to))
 		}
 	}
 	shards, err := o.shards(req.Shards, from.UUID)
@@ -189,7 +189,7 @@ func (o *operation) shards(ids []uint32, ledBy string) (shards []control.Shard, 
 	}
 	for _, id := range ids {
 		if !slices.ContainsFunc(shards, func(s control.Shard) bool { return s.ID == id }) {
-			return nil, gateway.Refuse(fsm.NotFound, "shards", "there is no shard %d", id)
+			return nil, gateway.Refuse(result.NotFound, "shards", "there is no shard %d", id)
 		}
 	}
 	return shards, nil

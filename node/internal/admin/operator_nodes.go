@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // operateOn begins an operation and looks up the store of the node that it concerns.
@@ -35,9 +35,9 @@ func (op *Operator) Drain(ctx context.Context, node string) (backend.NodeChange,
 	}
 	switch {
 	case s.State == control.StoreGone:
-		return backend.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "the store of node %s is gone: there is nothing to drain", s.Name)
+		return backend.NodeChange{}, gateway.Refuse(result.FailedPrecondition, "node", "the store of node %s is gone: there is nothing to drain", s.Name)
 	case !slices.ContainsFunc(o.view.Stores, canTakeOver):
-		return backend.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "no other node is available to take over from %s", s.Name)
+		return backend.NodeChange{}, gateway.Refuse(result.FailedPrecondition, "node", "no other node is available to take over from %s", s.Name)
 	}
 	if err := o.setState(ctx, s, control.StoreDraining); err != nil {
 		return backend.NodeChange{}, err
@@ -88,7 +88,7 @@ func (op *Operator) Undrain(ctx context.Context, node string) (backend.NodeChang
 		return backend.NodeChange{}, err
 	}
 	if s.State == control.StoreGone {
-		return backend.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node",
+		return backend.NodeChange{}, gateway.Refuse(result.FailedPrecondition, "node",
 			"the store of node %s is permanently gone: start the node with an empty data directory", s.Name)
 	}
 	if err := o.setState(ctx, s, control.StoreUp); err != nil {
@@ -113,7 +113,7 @@ func (op *Operator) ReplaceStore(ctx context.Context, node string) (backend.Node
 		case err != nil:
 			return backend.NodeChange{}, err
 		case isAlive:
-			return backend.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "node %s is still running, so its store is not lost", s.Name)
+			return backend.NodeChange{}, gateway.Refuse(result.FailedPrecondition, "node", "node %s is still running, so its store is not lost", s.Name)
 		case s.Live:
 			return o.awaitingLeaseExpiry(s), nil
 		}
@@ -141,10 +141,10 @@ func (op *Operator) RemoveNode(ctx context.Context, node string) (backend.NodeCh
 		case err != nil:
 			return backend.NodeChange{}, err
 		case isAlive && s.State != control.StoreDraining:
-			return backend.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node",
+			return backend.NodeChange{}, gateway.Refuse(result.FailedPrecondition, "node",
 				"node %s is still running: drain it first, and remove it once it has no replicas", s.Name)
 		case isAlive && (o.change(s).Replicas > 0 || o.leads[s.UUID] > 0):
-			return backend.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "node %s is still running and is not drained yet: %s", s.Name, o.drainProgress(s).Message)
+			return backend.NodeChange{}, gateway.Refuse(result.FailedPrecondition, "node", "node %s is still running and is not drained yet: %s", s.Name, o.drainProgress(s).Message)
 		case !isAlive && s.Live:
 			return o.awaitingLeaseExpiry(s), nil
 		}
@@ -238,7 +238,7 @@ func (o *operation) checkShardMajorities(s control.StoreRecord) error {
 	for _, shard := range o.view.Wanted {
 		for _, voters := range o.configurations(shard) {
 			if reason := o.whyNeeded(voters, s.UUID); reason != "" {
-				return gateway.Refuse(fsm.FailedPrecondition, "node", "shard %d would be left without a majority: %s", shard.ID, reason)
+				return gateway.Refuse(result.FailedPrecondition, "node", "shard %d would be left without a majority: %s", shard.ID, reason)
 			}
 		}
 	}
@@ -323,7 +323,7 @@ func (o *operation) checkControlMajority(ctx context.Context, s control.StoreRec
 		}
 	}
 	if has && live < left/2+1 {
-		return gateway.Refuse(fsm.FailedPrecondition, "node", "the control plane would be left without a majority: "+
+		return gateway.Refuse(result.FailedPrecondition, "node", "the control plane would be left without a majority: "+
 			"only %d of the other %d voters are running; start the stopped ones first", live, left)
 	}
 	return nil

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // scene is a cluster of n1 to n4 with stores s1 to s4; s0 is n1's store of before. Each of the shards is on three of them.
@@ -72,7 +72,7 @@ func TestNodesAreFoundByNameOrStore(t *testing.T) {
 	}
 	_, err := o.find("node", "n9")
 	var refused *shard.Refused
-	if !errors.As(err, &refused) || refused.Refusal.Code != fsm.NotFound {
+	if !errors.As(err, &refused) || refused.Refusal.Code != result.NotFound {
 		t.Errorf("n9: %v", err)
 	}
 }

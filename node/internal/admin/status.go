@@ -6,12 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/server/roster"
-	"github.com/carillon-scheduler/carillon/internal/server/throughput"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/backlog"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
@@ -19,6 +15,9 @@ import (
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/node/route"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
+	"github.com/carillon-scheduler/carillon/shard/throughput"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -36,7 +35,7 @@ type Status struct {
 	// Connectors describes this node's connectors. It is nil if there are none.
 	Connectors func() []*clusterv1.ConnectorStatus
 	// Workers holds the workers that have called this node.
-	Workers *roster.Table
+	Workers *backend.Roster
 	// History holds the recent activity of the shards led here.
 	History *throughput.History
 	// Due describes the due jobs of those shards.
@@ -233,7 +232,7 @@ func (st *Status) NodeStatus(ctx context.Context, req *clusterv1.NodeStatusReque
 
 func (st *Status) replicaStatus(s replica.Status, due backlog.Timers) (*clusterv1.ShardStatus, error) {
 	r := store.NewReader(st.Local.Engine, s.Shard)
-	meta := fsm.ReadMeta(r)
+	meta := rows.ReadMeta(r)
 	if err := r.Err(); err != nil {
 		return nil, err
 	}

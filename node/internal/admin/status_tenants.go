@@ -7,10 +7,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -31,7 +32,7 @@ func (st *Status) countTenants(ctx context.Context, led []*clusterv1.ShardStatus
 		now := time.Now()
 		end := now.Add(until.Sub(now) / time.Duration(len(led)-i))
 		proceed := func() bool { return ctx.Err() == nil && time.Now().Before(end) }
-		err := st.Local.Snapshot(s.GetId(), func(r fsm.Reader) error {
+		err := st.Local.Snapshot(s.GetId(), func(r rows.Reader) error {
 			s.Tenants = countShard(r, limit, countStep, proceed)
 			return nil
 		})
@@ -49,7 +50,7 @@ func (st *Status) countTenants(ctx context.Context, led []*clusterv1.ShardStatus
 
 // countShard counts up to limit jobs of a shard by tenant, step jobs at a time. It stops early if proceed, which is called before
 // each step, returns false.
-func countShard(r fsm.Reader, limit, step int, proceed func() bool) *clusterv1.ShardTenants {
+func countShard(r rows.Reader, limit, step int, proceed func() bool) *clusterv1.ShardTenants {
 	res := &clusterv1.ShardTenants{}
 	var cursor []byte
 	for read := 0; ; {
@@ -61,7 +62,7 @@ func countShard(r fsm.Reader, limit, step int, proceed func() bool) *clusterv1.S
 			break
 		}
 		budget := min(step, limit-read)
-		counts, next := fsm.CountTenants(r, cursor, budget)
+		counts, next := query.CountTenants(r, cursor, budget)
 		for _, c := range counts {
 			if n := len(res.Loads); n > 0 && res.Loads[n-1].Tenant == c.Tenant {
 				res.Loads[n-1].Jobs += c.Jobs

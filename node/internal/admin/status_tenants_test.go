@@ -5,15 +5,15 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
-
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // jobsOf is a shard with jobs of some tenants, one of each also deleted.
-func jobsOf(t *testing.T, jobs map[string]int) fsm.Reader {
+func jobsOf(t *testing.T, jobs map[string]int) rows.Reader {
 	t.Helper()
 	engine := store.OpenMemory()
 	b := engine.NewBatch()
@@ -27,7 +27,7 @@ func jobsOf(t *testing.T, jobs map[string]int) fsm.Reader {
 			if err != nil {
 				t.Fatal(err)
 			}
-			b.Set(store.AppendKey(nil, 3, fsm.JobKey(tenant, fmt.Sprintf("job-%03d", i))), value)
+			b.Set(store.AppendKey(nil, 3, keys.Job(tenant, fmt.Sprintf("job-%03d", i))), value)
 		}
 	}
 	if _, err := engine.Commit(b, false); err != nil {

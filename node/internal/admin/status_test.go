@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/peer"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 func TestStatusListsShardsThatNoReachableNodeHas(t *testing.T) {

@@ -5,11 +5,11 @@ import (
 	"context"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/server/throughput"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/shard/throughput"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -53,7 +53,7 @@ func (st *Status) sampleBacklog() {
 	due := st.Due.Timers()
 	for shard, c := range counted {
 		if !c.Exact {
-			unattributed += max(0, int64(fsm.ReadMeta(store.NewReader(st.Local.Engine, shard)).GetReady())+due[shard].Total()-c.Ready)
+			unattributed += max(0, int64(rows.ReadMeta(store.NewReader(st.Local.Engine, shard)).GetReady())+due[shard].Total()-c.Ready)
 		}
 	}
 	slices.SortFunc(backlogs, func(a, b throughput.Backlog) int { return cmp.Compare(b.Ready, a.Ready) })

@@ -4,16 +4,16 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/server/roster"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	"github.com/carillon-scheduler/carillon/proto/codec"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 func TestAPeerWithoutAListDiffersFromOneWithoutWorkers(t *testing.T) {
-	for _, want := range []roster.Report{
+	for _, want := range []backend.RosterReport{
 		{Node: "n2", Missing: true},
 		{Node: "n2"},
-		{Node: "n2", Incomplete: true, Contacts: []roster.Contact{{Name: "w", Queues: []string{"q"}, LastMS: 5, WaitingClaims: 2}}},
+		{Node: "n2", Incomplete: true, Contacts: []backend.WorkerContact{{Name: "w", Queues: []string{"q"}, LastMS: 5, WaitingClaims: 2}}},
 	} {
 		sent, received := &clusterv1.NodeStatusResponse{Node: &clusterv1.NodeStatus{Name: want.Node}}, &clusterv1.NodeStatusResponse{}
 		if !want.Missing {

@@ -12,15 +12,16 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/route"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // Verifier implements backend.Verifier. It proposes a Verify command, so that every replica of a shard takes a snapshot at the same
@@ -80,7 +81,7 @@ func (vf *Verifier) verifyIn(ctx context.Context, m *shard.Map, shards []uint32)
 	for _, id := range shards {
 		holders := m.Descendants(id)
 		if len(holders) == 0 {
-			return nil, gateway.Refuse(fsm.NotFound, "shards", "there is no shard %d", id)
+			return nil, gateway.Refuse(result.NotFound, "shards", "there is no shard %d", id)
 		}
 		current = append(current, holders...)
 	}
@@ -230,7 +231,7 @@ func replicaVerification(node string, found *clusterv1.VerificationResponse) bac
 		ViolationCount: found.ViolationCount,
 	}
 	for _, v := range found.Violations {
-		r.Violations = append(r.Violations, fsm.Violation{Rule: v.Rule, Key: v.Key, Detail: v.Detail})
+		r.Violations = append(r.Violations, check.Violation{Rule: v.Rule, Key: v.Key, Detail: v.Detail})
 	}
 	return r
 }

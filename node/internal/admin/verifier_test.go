@@ -8,16 +8,16 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/cron/schedule"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	"github.com/carillon-scheduler/carillon/schedule"
-	"github.com/carillon-scheduler/carillon/store"
-
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // Replicas that agree are fine; who differs from whom is said, and what is missing is not taken for right.
@@ -26,7 +26,7 @@ func TestJudge(t *testing.T) {
 		return backend.ReplicaVerification{Node: node, Done: true, Index: 9, Chain: 1, Digest: digest, Rows: 5}
 	}
 	spoiled := seen("n3", 2)
-	spoiled.ViolationCount, spoiled.Violations = 3, []fsm.Violation{{Rule: fsm.RuleTimer, Key: []byte("t"), Detail: "gone"}}
+	spoiled.ViolationCount, spoiled.Violations = 3, []check.Violation{{Rule: check.RuleTimer, Key: []byte("t"), Detail: "gone"}}
 	unnamed := seen("n2", 2)
 	unnamed.ViolationCount = 2 // and none is named: another node may say so
 	late := seen("n2", 2)
@@ -79,7 +79,7 @@ func snapshotOf(t *testing.T, rows int, emptyRows ...[]byte) (replica.Verify, *c
 		if err != nil {
 			t.Fatal(err)
 		}
-		b.Set(store.AppendKey(nil, 3, fsm.QueueKey(q.Name)), value)
+		b.Set(store.AppendKey(nil, 3, keys.Queue(q.Name)), value)
 	}
 	for _, key := range emptyRows {
 		b.Set(store.AppendKey(nil, 3, key), []byte{})

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // voterCacheAge is how long one cluster status serves the shards of a verification. It is shorter than verifyRetryPause, so a

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 func TestShardsOfAVerificationShareOneStatusUntilARetry(t *testing.T) {

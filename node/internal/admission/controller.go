@@ -12,14 +12,16 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/proto/codec"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -88,15 +90,15 @@ func New(cfg Config) *Controller {
 func newQuotas(local *hosted.Shards, clustered bool) *quotas {
 	q := &quotas{
 		self: local.Store, uncounted: loop.NewSignal(), shards: local.Map, began: time.Now(),
-		read: func(shard uint32) (refs []fsm.UsageRef, err error) {
-			err = local.Snapshot(shard, func(r fsm.Reader) error {
-				fsm.ScanUsage(r, func(ref fsm.UsageRef) { refs = append(refs, ref) })
+		read: func(shard uint32) (refs []result.UsageRef, err error) {
+			err = local.Snapshot(shard, func(r rows.Reader) error {
+				permits.ScanUsage(r, func(ref result.UsageRef) { refs = append(refs, ref) })
 				return nil
 			})
 			return refs, err
 		},
 		dueTimers: func(tenant string) int64 { return local.Dispatcher.Due().TimersOf(tenant) },
-		unread:    map[uint32]uint64{}, led: map[uint32]map[string]fsm.UsageRef{}, reported: map[string]map[string]*reportedUsage{},
+		unread:    map[uint32]uint64{}, led: map[uint32]map[string]result.UsageRef{}, reported: map[string]map[string]*reportedUsage{},
 		taken: map[string]*reservation{},
 	}
 	q.partial.Store(!clustered)
@@ -138,7 +140,7 @@ func (c *Controller) Established(shard uint32, epoch uint64) {
 }
 
 // Applied is called on the replica loop for each log entry of a shard that this node leads.
-func (c *Controller) Applied(shard uint32, effects *fsm.Effects) {
+func (c *Controller) Applied(shard uint32, effects *result.Effects) {
 	if effects.SettingsChanged {
 		c.pressure.settingsChanged.Store(true)
 	}
@@ -147,7 +149,7 @@ func (c *Controller) Applied(shard uint32, effects *fsm.Effects) {
 
 // SteppedDown is called on the replica loop when this node no longer leads a shard.
 func (c *Controller) SteppedDown(shard uint32) {
-	if split := fsm.SealOf(store.NewReader(c.Local.Engine, shard)); split != nil {
+	if split := rows.SealOf(store.NewReader(c.Local.Engine, shard)); split != nil {
 		c.quotas.sealed(split)
 		return
 	}

@@ -5,7 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/internal/backlog"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -15,7 +16,7 @@ func withDueTimers(t *testing.T, settings ...*storagev1.Command) *Controller {
 	c := &manualClock{now: time.UnixMilli(1_800_000_000_000)}
 	n, apply := stalledController(t, c)
 	apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "s1"}})
-	apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.MaxLevel}})
+	apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: bound.MaxLevel}})
 	for _, cmd := range settings {
 		apply(cmd)
 	}
@@ -44,7 +45,7 @@ func TestDueTimersCountTowardMaxReady(t *testing.T) {
 	s.dueTimers = newQuotas(withDueTimers(t).Local, false).dueTimers
 	usage.Settings.Quota.MaxReadyExecutions, usage.Usage.ReadyExecutions = 4, 1
 	s.established(0, 1)
-	s.applied(0, []fsm.UsageRef{usage})
+	s.applied(0, []result.UsageRef{usage})
 	if full, _ := s.create("here"); !strings.Contains(full, "4 of 4 ready executions") {
 		t.Errorf("got %q, want a full quota", full)
 	}

@@ -9,11 +9,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/peer"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -169,9 +171,9 @@ func (p *pressure) readBounds(r dispatch.Rows) error {
 }
 
 // shedBounds returns the maximum backlog age in milliseconds of each queue that has one.
-func shedBounds(r fsm.Reader) map[string]int64 {
+func shedBounds(r rows.Reader) map[string]int64 {
 	bounds := map[string]int64{}
-	fsm.ScanQueues(r, func(q *storagev1.QueueSettings) {
+	settings.ScanQueues(r, func(q *storagev1.QueueSettings) {
 		if q.ShedAfterMs > 0 && !q.Deleted {
 			bounds[q.Name] = q.ShedAfterMs
 		}
@@ -201,7 +203,7 @@ func (c *Controller) firingLag() (most time.Duration, err error) {
 		// Each advance moves the low-water mark to the oldest timer that it leaves. A search for that timer would have to skip the
 		// tombstones of all that fired at the same millisecond.
 		r := store.NewReader(c.Local.Engine, shard)
-		oldestMS := fsm.ReadMeta(r).GetLowWaterMs()
+		oldestMS := rows.ReadMeta(r).GetLowWaterMs()
 		if err := r.Err(); err != nil {
 			return 0, err
 		}
@@ -234,7 +236,7 @@ func (c *Controller) agedQueues() (map[string]int, error) {
 		}
 		for queue := range p.bounds {
 			since, ok := int64(0), false
-			c.Local.CorruptRows.Observe(s.Shard, shard.CatchCorrupt(func() { since, ok = fsm.OldestReady(r, queue, agedFlows) }))
+			c.Local.CorruptRows.Observe(s.Shard, shard.CatchCorrupt(func() { since, ok = query.OldestReady(r, queue, agedFlows) }))
 			if ok {
 				note(queue, since)
 			}

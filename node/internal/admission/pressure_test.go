@@ -10,14 +10,14 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	"github.com/carillon-scheduler/carillon/store"
-
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 func TestLowPrioritiesAreRefusedFirst(t *testing.T) {
@@ -104,7 +104,7 @@ func TestWorkIsRefusedWhileFiringIsBehind(t *testing.T) {
 	c := &manualClock{now: time.UnixMilli(1_800_000_000_000)}
 	n, apply := stalledController(t, c)
 	apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "s1"}})
-	apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.MaxLevel}})
+	apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: bound.MaxLevel}})
 	for id, in := range map[string]time.Duration{"old": -time.Hour, "new": 3 * time.Second} {
 		apply(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{
 			Tenant: "default", JobId: id, Hash: []byte("8 bytes."), CatchUp: storagev1.CatchUp_CATCH_UP_ALL,

@@ -10,11 +10,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -36,7 +38,7 @@ const quotaLookupTimeout = time.Second
 type quotas struct {
 	self   string
 	shards *shard.LiveMap
-	read   func(shard uint32) ([]fsm.UsageRef, error)
+	read   func(shard uint32) ([]result.UsageRef, error)
 	// dueTimers counts a tenant's due jobs that the usage rows do not count as ready yet. It locks the dispatcher, after mu.
 	dueTimers func(tenant string) int64
 	// leaderOf returns the store that leads a shard, or "".
@@ -59,7 +61,7 @@ type quotas struct {
 	unread map[uint32]uint64
 	// led has the usage in the shards that this node leads, by shard and tenant. Usage is nil for a tenant whose quota was removed.
 	// reported has the usage on other nodes, by store and tenant.
-	led      map[uint32]map[string]fsm.UsageRef
+	led      map[uint32]map[string]result.UsageRef
 	reported map[string]map[string]*reportedUsage
 	split    splitUsage
 	// taken has the reservations by tenant.
@@ -68,7 +70,7 @@ type quotas struct {
 
 // reservation is the quota that a tenant's requests in flight have reserved.
 type reservation struct {
-	usage fsm.Usage
+	usage rows.Usage
 	// ended is closed when one of those requests finishes. It is nil while nobody waits for that.
 	ended chan struct{}
 }
@@ -78,7 +80,7 @@ type reservation struct {
 type reportedUsage struct {
 	balance
 	until time.Time
-	since fsm.Usage
+	since rows.Usage
 }
 
 // balance is a tenant's quota and its usage in some part of the cluster. version is that of the settings with the quota, and
@@ -86,7 +88,7 @@ type reportedUsage struct {
 type balance struct {
 	version  uint64
 	quota    *storagev1.Quota
-	usage    fsm.Usage
+	usage    rows.Usage
 	counting bool
 }
 
@@ -100,7 +102,7 @@ func (s *balance) add(other *balance) {
 }
 
 // full describes the limit of the quota that prevents work from being accepted. It returns "" if there is none.
-func (s *balance) full(tenant string, work fsm.Usage) string {
+func (s *balance) full(tenant string, work rows.Usage) string {
 	for _, f := range [...]struct {
 		used    int64
 		limit   uint64
@@ -138,7 +140,7 @@ func (q *quotas) awaitPeers(
 	lookup, cancel := context.WithTimeout(ctx, quotaLookupTimeout)
 	defer cancel()
 	all, err := tenants(lookup)
-	if err == nil && !slices.ContainsFunc(all, func(t *storagev1.TenantSettings) bool { return fsm.QuotaOf(t) != nil }) {
+	if err == nil && !slices.ContainsFunc(all, func(t *storagev1.TenantSettings) bool { return settings.QuotaOf(t) != nil }) {
 		return
 	}
 	if loop.Until(ctx, func() bool { return len(leaders(q.shards.Shards())) > 0 }) != nil {
@@ -177,7 +179,7 @@ func (q *quotas) reportedSince(at time.Time, stores []string) bool {
 func (q *quotas) established(shard uint32, epoch uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.unread[shard], q.led[shard] = epoch, map[string]fsm.UsageRef{}
+	q.unread[shard], q.led[shard] = epoch, map[string]result.UsageRef{}
 	q.busy.Store(true)
 	q.checkPartial()
 }
@@ -201,7 +203,7 @@ func (q *quotas) steppedDown(shard uint32) {
 }
 
 // applied records the usage that a log entry has changed.
-func (q *quotas) applied(shard uint32, refs []fsm.UsageRef) {
+func (q *quotas) applied(shard uint32, refs []result.UsageRef) {
 	if len(refs) == 0 {
 		return
 	}
@@ -214,7 +216,7 @@ func (q *quotas) applied(shard uint32, refs []fsm.UsageRef) {
 }
 
 // learnLed records a tenant's usage in a shard, if this node leads it. q.mu must be held.
-func (q *quotas) learnLed(shard uint32, ref fsm.UsageRef) {
+func (q *quotas) learnLed(shard uint32, ref result.UsageRef) {
 	if q.led[shard] == nil {
 		return
 	}
@@ -269,7 +271,7 @@ func (q *quotas) learn(store string, reported *clusterv1.MeteredTenants, now tim
 	}
 	for _, t := range reported.GetTenants() {
 		q.reported[store][t.GetTenant()] = &reportedUsage{until: now.Add(usageTTL), balance: balance{
-			version: t.GetVersion(), quota: t.GetQuota(), usage: fsm.UsageOf(t.GetUsage()), counting: !t.GetUsage().GetCounted(),
+			version: t.GetVersion(), quota: t.GetQuota(), usage: rows.UsageOf(t.GetUsage()), counting: !t.GetUsage().GetCounted(),
 		}}
 	}
 }
@@ -293,14 +295,14 @@ func (q *quotas) ledOf(tenant string) (s balance) {
 }
 
 // balanceOf returns the balance of a tenant in a shard that meters it.
-func balanceOf(ref fsm.UsageRef) balance {
+func balanceOf(ref result.UsageRef) balance {
 	return balance{version: ref.Settings.GetVersion(), quota: ref.Settings.GetQuota(), usage: leastUsage(ref.Usage), counting: !ref.Usage.Counted}
 }
 
 // leastUsage returns a lower bound of the usage in a shard. Until the earlier usage has been counted, the row has only the
 // change since the quota was set, which may be negative.
-func leastUsage(row *storagev1.Usage) fsm.Usage {
-	return fsm.Usage{PendingJobs: max(row.PendingJobs, 0), ReadyExecutions: max(row.ReadyExecutions, 0), StoredBytes: max(row.StoredBytes, 0)}
+func leastUsage(row *storagev1.Usage) rows.Usage {
+	return rows.Usage{PendingJobs: max(row.PendingJobs, 0), ReadyExecutions: max(row.ReadyExecutions, 0), StoredBytes: max(row.StoredBytes, 0)}
 }
 
 // clusterBalance sums a tenant's usage in the whole cluster, without reservations. q.mu must be held.
@@ -321,7 +323,7 @@ func nothingTaken(bool) {}
 // await is like take, but waits up to timeout while only reservations are in the way, because their requests may turn out to
 // create nothing.
 func (q *quotas) await(
-	ctx context.Context, timeout time.Duration, leader, tenant string, work fsm.Usage,
+	ctx context.Context, timeout time.Duration, leader, tenant string, work rows.Usage,
 ) (full string, done func(made bool)) {
 	full, done, ended := q.take(leader, tenant, work, time.Now())
 	if ended != nil && timeout > 0 {
@@ -346,7 +348,7 @@ func (q *quotas) await(
 
 // take reserves quota for work in a shard that leader leads. If the work does not fit, full describes why. If only reservations
 // are in the way, ended is not nil, and is closed when one of their requests finishes.
-func (q *quotas) take(leader, tenant string, work fsm.Usage, now time.Time) (full string, done func(made bool), ended <-chan struct{}) {
+func (q *quotas) take(leader, tenant string, work rows.Usage, now time.Time) (full string, done func(made bool), ended <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	s := q.clusterBalance(tenant, now)
@@ -374,7 +376,7 @@ func (q *quotas) take(leader, tenant string, work fsm.Usage, now time.Time) (ful
 
 // release ends a reservation. If the work was created, the usage of a local shard already includes it. For a remote shard it is
 // remembered until the leader's next report.
-func (q *quotas) release(leader, tenant string, work fsm.Usage, made bool) {
+func (q *quotas) release(leader, tenant string, work rows.Usage, made bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	taken := q.taken[tenant]
@@ -383,7 +385,7 @@ func (q *quotas) release(leader, tenant string, work fsm.Usage, made bool) {
 		close(taken.ended)
 		taken.ended = nil
 	}
-	if taken.usage == (fsm.Usage{}) {
+	if taken.usage == (rows.Usage{}) {
 		delete(q.taken, tenant)
 	}
 	if !made || leader == "" || leader == q.self {

@@ -10,38 +10,38 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
-	"github.com/carillon-scheduler/carillon/store"
-
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // quotaScene is a node's sums, and the rows of the shards that it leads.
 type quotaScene struct {
 	*quotas
-	rows map[uint32][]fsm.UsageRef
+	rows map[uint32][]result.UsageRef
 	fail error
 	now  time.Time
 }
 
 func newQuotaScene() *quotaScene {
-	s := &quotaScene{rows: map[uint32][]fsm.UsageRef{}, now: time.Now()}
+	s := &quotaScene{rows: map[uint32][]result.UsageRef{}, now: time.Now()}
 	s.quotas = &quotas{
-		self: "here", uncounted: loop.NewSignal(), unread: map[uint32]uint64{}, led: map[uint32]map[string]fsm.UsageRef{},
+		self: "here", uncounted: loop.NewSignal(), unread: map[uint32]uint64{}, led: map[uint32]map[string]result.UsageRef{},
 		reported: map[string]map[string]*reportedUsage{}, taken: map[string]*reservation{},
-		read:      func(shard uint32) ([]fsm.UsageRef, error) { return s.rows[shard], s.fail },
+		read:      func(shard uint32) ([]result.UsageRef, error) { return s.rows[shard], s.fail },
 		dueTimers: func(string) int64 { return 0 },
 	}
 	return s
 }
 
 // has is what a shard has of tenant acme, which may have 10 pending jobs and 100 stored bytes.
-func has(pending, bytes int64, isCounted bool) fsm.UsageRef {
-	return fsm.UsageRef{
+func has(pending, bytes int64, isCounted bool) result.UsageRef {
+	return result.UsageRef{
 		Tenant:   "acme",
 		Settings: &storagev1.TenantSettings{Name: "acme", Version: 1, Quota: &storagev1.Quota{MaxPendingJobs: 10, MaxStoredBytes: 100}},
 		Usage:    &storagev1.Usage{PendingJobs: pending, StoredBytes: bytes, Counted: isCounted},
@@ -50,7 +50,7 @@ func has(pending, bytes int64, isCounted bool) fsm.UsageRef {
 
 // create takes room for a job that goes to a leader.
 func (s *quotaScene) create(leader string) (full string, done func(made bool)) {
-	full, done, _ = s.take(leader, "acme", fsm.Usage{PendingJobs: 1, StoredBytes: 1}, s.now)
+	full, done, _ = s.take(leader, "acme", rows.Usage{PendingJobs: 1, StoredBytes: 1}, s.now)
 	return full, done
 }
 
@@ -83,31 +83,31 @@ func TestQuotaCountsRequestsInFlight(t *testing.T) {
 	s.wantRoom(t, 1000, "without a quota")
 	s.established(1, 5)
 	s.established(2, 5)
-	s.rows[1], s.rows[2] = []fsm.UsageRef{has(4, 10, true)}, []fsm.UsageRef{has(3, 10, true)}
+	s.rows[1], s.rows[2] = []result.UsageRef{has(4, 10, true)}, []result.UsageRef{has(3, 10, true)}
 	if err := s.readNew(); err != nil {
 		t.Fatal(err)
 	}
 	s.wantRoom(t, 3, "with 7 of 10")
 	_, done := s.create("here")
 	s.wantRoom(t, 2, "with a call under way")
-	s.applied(1, []fsm.UsageRef{has(5, 11, true)})
+	s.applied(1, []result.UsageRef{has(5, 11, true)})
 	done(true)
 	s.wantRoom(t, 2, "when it is answered")
-	s.applied(2, []fsm.UsageRef{has(3, 90, true)})
+	s.applied(2, []result.UsageRef{has(3, 90, true)})
 	full, _ := s.create("here")
 	if want := `tenant "acme" has 101 of 100 stored bytes; wait until it has less, or raise its quota`; full != want {
 		t.Errorf("%s; want %s", full, want)
 	}
 	// A trigger makes no job.
-	s.applied(2, []fsm.UsageRef{has(50, 0, true)})
-	if full, _, _ := s.take("here", "acme", fsm.Usage{ReadyExecutions: 1}, s.now); full != "" {
+	s.applied(2, []result.UsageRef{has(50, 0, true)})
+	if full, _, _ := s.take("here", "acme", rows.Usage{ReadyExecutions: 1}, s.now); full != "" {
 		t.Error(full)
 	}
 	if full, _ := s.create("here"); !strings.Contains(full, "55 of 10 pending jobs") {
 		t.Error(full)
 	}
-	s.applied(1, []fsm.UsageRef{{Tenant: "acme"}})
-	s.applied(2, []fsm.UsageRef{{Tenant: "acme"}})
+	s.applied(1, []result.UsageRef{{Tenant: "acme"}})
+	s.applied(2, []result.UsageRef{{Tenant: "acme"}})
 	s.wantRoom(t, 1000, "when the quota is gone")
 }
 
@@ -123,7 +123,7 @@ func TestQuotaWaitsForRequestsInFlight(t *testing.T) {
 	}{
 		{name: "a retry", end: func(_ *quotaScene, done func(bool)) { done(false) }, timeout: time.Minute, wantAfter: time.Second},
 		{name: "a new job", end: func(s *quotaScene, done func(bool)) {
-			s.applied(1, []fsm.UsageRef{has(10, 0, true)})
+			s.applied(1, []result.UsageRef{has(10, 0, true)})
 			done(true)
 		}, timeout: time.Minute, wantAfter: time.Second, want: `tenant "acme" has 10 of 10 pending jobs; wait until it has less, or raise its quota`},
 		{name: "no answer", end: func(*quotaScene, func(bool)) {}, timeout: time.Minute, wantAfter: time.Minute,
@@ -134,11 +134,11 @@ func TestQuotaWaitsForRequestsInFlight(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newQuotaScene()
 				s.established(1, 5)
-				s.applied(1, []fsm.UsageRef{has(9, 0, true)})
+				s.applied(1, []result.UsageRef{has(9, 0, true)})
 				_, done := s.create("here")
 				time.AfterFunc(time.Second, func() { test.end(s, done) })
 				start := time.Now()
-				full, _ := s.await(t.Context(), test.timeout, "here", "acme", fsm.Usage{PendingJobs: 1})
+				full, _ := s.await(t.Context(), test.timeout, "here", "acme", rows.Usage{PendingJobs: 1})
 				if after := time.Since(start); full != test.want || after != test.wantAfter {
 					t.Errorf("answered %q after %s; want %q after %s", full, after, test.want, test.wantAfter)
 				}
@@ -151,8 +151,8 @@ func TestQuotaWaitsForRequestsInFlight(t *testing.T) {
 func TestQuotaAfterATakeover(t *testing.T) {
 	s := newQuotaScene()
 	s.established(1, 5)
-	s.rows[1] = []fsm.UsageRef{has(4, 0, true)}
-	s.applied(1, []fsm.UsageRef{has(8, 0, true)})
+	s.rows[1] = []result.UsageRef{has(4, 0, true)}
+	s.applied(1, []result.UsageRef{has(8, 0, true)})
 	s.fail = store.ErrReplaced
 	if err := s.readNew(); err != nil || len(s.unread) != 1 {
 		t.Fatalf("%v, unread %v", err, s.unread)
@@ -167,7 +167,7 @@ func TestQuotaAfterATakeover(t *testing.T) {
 	}
 	s.wantRoom(t, 2, "with 8 of 10")
 	s.steppedDown(1)
-	s.applied(1, []fsm.UsageRef{has(8, 0, true)})
+	s.applied(1, []result.UsageRef{has(8, 0, true)})
 	s.wantRoom(t, 1000, "when the shard has gone")
 	if s.metered(s.now); s.busy.Load() {
 		t.Error("a node that knows of no quota looks for them")
@@ -179,8 +179,8 @@ func TestQuotaHoldsWhileItIsCounted(t *testing.T) {
 	s := newQuotaScene()
 	s.established(1, 5)
 	s.established(2, 5)
-	s.applied(1, []fsm.UsageRef{has(7, 0, false)})
-	s.applied(2, []fsm.UsageRef{has(-3, -100, false)})
+	s.applied(1, []result.UsageRef{has(7, 0, false)})
+	s.applied(2, []result.UsageRef{has(-3, -100, false)})
 	s.wantRoom(t, 3, "with 7 new jobs of 10")
 }
 
@@ -189,8 +189,8 @@ func TestQuotaBeforeCounting(t *testing.T) {
 	s := newQuotaScene()
 	s.established(1, 5)
 	s.established(2, 5)
-	s.applied(1, []fsm.UsageRef{has(-3, -100, false)})
-	s.applied(2, []fsm.UsageRef{has(6, 0, true)})
+	s.applied(1, []result.UsageRef{has(-3, -100, false)})
+	s.applied(2, []result.UsageRef{has(6, 0, true)})
 	select {
 	case <-s.uncounted:
 	default:
@@ -326,7 +326,7 @@ func TestQuotaOfANodeThatStartsAmongOthers(t *testing.T) {
 func TestQuotaCountsWorkForALeaderThatHasNotReportedYet(t *testing.T) {
 	s := newQuotaScene()
 	s.established(1, 5)
-	s.applied(1, []fsm.UsageRef{has(4, 10, true)})
+	s.applied(1, []result.UsageRef{has(4, 10, true)})
 	for _, made := range []bool{true, false, true} {
 		_, done := s.create("there")
 		done(made)

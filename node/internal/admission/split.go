@@ -3,7 +3,8 @@ package admission
 import (
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -21,15 +22,15 @@ type splitUsage struct {
 type splitTenant struct {
 	balance
 	// rows and counted are the latest state of each child's usage row.
-	rows    [2]fsm.Usage
+	rows    [2]rows.Usage
 	counted [2]bool
 }
 
-func newSplitUsage(split *storagev1.Split, parent map[string]fsm.UsageRef) splitUsage {
+func newSplitUsage(split *storagev1.Split, parent map[string]result.UsageRef) splitUsage {
 	s := splitUsage{children: [2]uint32{split.Heir, split.Other}, tenants: map[string]*splitTenant{}}
 	for tenant, ref := range parent {
 		if ref.Usage != nil {
-			s.tenants[tenant] = &splitTenant{balance: balanceOf(ref), rows: [2]fsm.Usage{fsm.UsageOf(ref.Usage)}}
+			s.tenants[tenant] = &splitTenant{balance: balanceOf(ref), rows: [2]rows.Usage{rows.UsageOf(ref.Usage)}}
 		}
 	}
 	return s
@@ -38,7 +39,7 @@ func newSplitUsage(split *storagev1.Split, parent map[string]fsm.UsageRef) split
 func (s *splitUsage) hasChild(shard uint32) bool { return slices.Contains(s.children[:], shard) }
 
 // learn takes note of a tenant's usage row in a shard.
-func (s *splitUsage) learn(shard uint32, ref fsm.UsageRef) {
+func (s *splitUsage) learn(shard uint32, ref result.UsageRef) {
 	t, i := s.tenants[ref.Tenant], slices.Index(s.children[:], shard)
 	if t == nil || i < 0 {
 		return
@@ -47,7 +48,7 @@ func (s *splitUsage) learn(shard uint32, ref fsm.UsageRef) {
 		delete(s.tenants, ref.Tenant)
 		return
 	}
-	change, row := balance{version: ref.Settings.GetVersion(), quota: ref.Settings.GetQuota()}, fsm.UsageOf(ref.Usage)
+	change, row := balance{version: ref.Settings.GetVersion(), quota: ref.Settings.GetQuota()}, rows.UsageOf(ref.Usage)
 	if ref.Usage.Counted == t.counted[i] {
 		change.usage = row
 		change.usage.Add(t.rows[i], -1)

@@ -3,7 +3,7 @@ package admission
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -11,7 +11,7 @@ import (
 func sealedScene() *quotaScene {
 	s := newQuotaScene()
 	s.established(1, 1)
-	s.applied(1, []fsm.UsageRef{has(7, 0, true)})
+	s.applied(1, []result.UsageRef{has(7, 0, true)})
 	s.sealed(&storagev1.Split{Parent: 1, Heir: 2, Other: 3})
 	return s
 }
@@ -25,11 +25,11 @@ func TestAQuotaIsExactWhileTheChildrenOfASplitAreCounted(t *testing.T) {
 		}
 		s.established(2, 2)
 		s.established(3, 2)
-		s.applied(3, []fsm.UsageRef{has(-1, 0, false)})
-		s.applied(2, []fsm.UsageRef{has(9, 0, false)})
+		s.applied(3, []result.UsageRef{has(-1, 0, false)})
+		s.applied(2, []result.UsageRef{has(9, 0, false)})
 		s.wantRoom(t, 2, "after one job has ended and two were created")
 		for _, child := range order {
-			s.applied(child, []fsm.UsageRef{has(4, 0, true)})
+			s.applied(child, []result.UsageRef{has(4, 0, true)})
 			s.wantRoom(t, 2, "after a count")
 		}
 		if len(s.split.tenants) != 0 {

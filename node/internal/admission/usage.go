@@ -6,12 +6,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/proto/codec"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 const (
@@ -25,7 +26,7 @@ const (
 
 // TakeQuota reserves part of a tenant's quota for new work, unless one of the shard's disks is below its reserve. See backend.Admitter.
 func (c *Controller) TakeQuota(
-	ctx context.Context, timeout time.Duration, shard uint32, tenant string, work fsm.Usage,
+	ctx context.Context, timeout time.Duration, shard uint32, tenant string, work rows.Usage,
 ) (full string, done func(made bool)) {
 	if reason := c.disks.rejection(shard); reason != "" {
 		return reason, nothingTaken
@@ -50,8 +51,8 @@ func (c *Controller) StorageFull(shard uint32, tenant string) string {
 	c.quotas.mu.Lock()
 	defer c.quotas.mu.Unlock()
 	s := c.quotas.clusterBalance(tenant, time.Now())
-	s.usage = fsm.Usage{StoredBytes: s.usage.StoredBytes}
-	return s.full(tenant, fsm.Usage{})
+	s.usage = rows.Usage{StoredBytes: s.usage.StoredBytes}
+	return s.full(tenant, rows.Usage{})
 }
 
 // readUsages loads the usage of newly led shards before a request depends on it. An error is only logged: usageState repeats the
@@ -64,7 +65,7 @@ func (c *Controller) readUsages() {
 
 // TenantUsage returns a tenant's usage in the whole cluster. isCounting is true while the figures are incomplete, or if no quota
 // is known for the tenant.
-func (c *Controller) TenantUsage(tenant string) (usage fsm.Usage, isCounting bool) {
+func (c *Controller) TenantUsage(tenant string) (usage rows.Usage, isCounting bool) {
 	c.readUsages()
 	c.quotas.mu.Lock()
 	defer c.quotas.mu.Unlock()
@@ -122,8 +123,8 @@ func (c *Controller) CountUsage(ctx context.Context) error {
 
 func (c *Controller) countShardUsage(ctx context.Context, shard uint32) error {
 	var count *storagev1.CountUsage
-	err := c.Local.Snapshot(shard, func(r fsm.Reader) error {
-		count = fsm.UsageBefore(r, func() bool { return ctx.Err() == nil })
+	err := c.Local.Snapshot(shard, func(r rows.Reader) error {
+		count = permits.UsageBefore(r, func() bool { return ctx.Err() == nil })
 		return nil
 	})
 	if err != nil || count == nil {

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // maxNames limits how many shards or nodes a message lists.

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 )
 
@@ -32,7 +32,7 @@ func NewCorruptRows(board *Board) *CorruptRows {
 
 // Observe raises the alarm if err, the outcome of reading a shard, is caused by such a row. It logs the first key of each shard.
 func (c *CorruptRows) Observe(shard uint32, err error) {
-	row, ok := errors.AsType[fsm.CorruptRow](err)
+	row, ok := errors.AsType[keys.CorruptRow](err)
 	if !ok {
 		return
 	}

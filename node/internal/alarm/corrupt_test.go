@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 func TestTheCorruptRowAlarmEndsWhenReadsStopFailing(t *testing.T) {
@@ -28,7 +28,7 @@ func TestTheCorruptRowAlarmEndsWhenReadsStopFailing(t *testing.T) {
 		}
 		rows.Observe(1, errors.New("no quorum"))
 		for range 2 {
-			rows.Observe(7, fsm.CorruptRow{Key: []byte("the-key")})
+			rows.Observe(7, keys.CorruptRow{Key: []byte("the-key")})
 			if raised := runFor(corruptRowLifetime - time.Second); len(raised) != 1 || !strings.Contains(raised[0].Message, "in shard 7;") {
 				t.Errorf("the alarms are %v", raised)
 			}

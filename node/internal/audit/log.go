@@ -16,11 +16,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 const (
@@ -39,7 +40,7 @@ const failOverCall = "FailOver"
 // Shards is the part of the gateway that the audit log uses.
 type Shards interface {
 	Shards() []uint32
-	Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error)
+	Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (result.Result, error)
 	shard.Viewer
 }
 
@@ -273,7 +274,7 @@ func (l *Log) importFile(ctx context.Context, path string) error {
 		return err
 	}
 	// The records bypass the queue, which would save them a second time if the node stopped.
-	for batch := range slices.Chunk(records, fsm.MaxAuditBatch) {
+	for batch := range slices.Chunk(records, bound.MaxAuditBatch) {
 		for began := time.Now(); l.writer.write(ctx, batch) != nil; {
 			// Leaders are usually elected within the first moments of a start.
 			if err := loop.Sleep(ctx, min(retryWaiting+time.Since(began)/10, retryBackground)); err != nil {

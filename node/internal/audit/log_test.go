@@ -13,8 +13,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 func action(name string) access.Action {

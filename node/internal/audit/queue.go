@@ -5,10 +5,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // New actions are refused once maxQueued records are unwritten. The same number again is reserved for the outcomes of actions
@@ -81,7 +81,7 @@ func (q *queue) peek() []*entry {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.entries = slices.DeleteFunc(q.entries, (*entry).isAbandoned)
-	return slices.Clone(q.entries[:min(len(q.entries), fsm.MaxAuditBatch)])
+	return slices.Clone(q.entries[:min(len(q.entries), bound.MaxAuditBatch)])
 }
 
 // complete removes the n entries that peek returned, and reports them as stored.

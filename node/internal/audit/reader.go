@@ -5,10 +5,12 @@ import (
 	"context"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // maxScannedRows is how many rows one page reads from each shard. It exceeds the largest page, so only a filter makes a page short.
@@ -19,14 +21,14 @@ type Reader struct{ Shards shard.Source }
 
 // ListAudit implements backend.AuditReader. Any shard may hold any record, so it fails if one of them cannot be read.
 func (r Reader) ListAudit(ctx context.Context, q backend.AuditQuery) (records []*storagev1.AuditRecord, next []byte, err error) {
-	start, end := fsm.AuditKeysBefore(q.UntilMS), fsm.AuditKeysBefore(q.SinceMS)
+	start, end := keys.AuditBefore(q.UntilMS), keys.AuditBefore(q.SinceMS)
 	if bytes.Compare(q.Cursor, start) > 0 {
 		start = q.Cursor
 	}
 	if bytes.Compare(start, end) >= 0 {
 		return nil, nil, nil
 	}
-	read := shard.Reading(r.Shards, false, func(_ uint32, rows fsm.Reader) (shard.Page[row], error) { return scan(rows, &q, start, end) })
+	read := shard.Reading(r.Shards, false, func(_ uint32, rows rows.Reader) (shard.Page[row], error) { return scan(rows, &q, start, end) })
 	key := func(r row) []byte { return r.key }
 	merged, err := shard.WithMap(r.Shards, func(m *shard.Map) (merged shard.Page[row], err error) {
 		err = shard.Fold(ctx, m.Shards(), shard.Concurrency, read, func(page shard.Page[row]) {
@@ -51,9 +53,9 @@ type row struct {
 }
 
 // scan returns a page of one shard's matching records in [start, end).
-func scan(r fsm.Reader, q *backend.AuditQuery, start, end []byte) (page shard.Page[row], err error) {
+func scan(r rows.Reader, q *backend.AuditQuery, start, end []byte) (page shard.Page[row], err error) {
 	scanned := 0
-	err = fsm.ScanAudit(r, start, end, func(key []byte, rec *storagev1.AuditRecord) bool {
+	err = query.ScanAudit(r, start, end, func(key []byte, rec *storagev1.AuditRecord) bool {
 		isMatch := matches(q, rec)
 		if scanned++; scanned > maxScannedRows || isMatch && len(page.Items) == q.Limit {
 			page.Next = bytes.Clone(key)
@@ -66,10 +68,10 @@ func scan(r fsm.Reader, q *backend.AuditQuery, start, end []byte) (page shard.Pa
 }
 
 // mergeVersions combines adjacent versions of a record that was written to several shards.
-func mergeVersions(rows []row) (distinct []row) {
-	for _, r := range rows {
+func mergeVersions(versions []row) (distinct []row) {
+	for _, r := range versions {
 		if n := len(distinct); n > 0 && bytes.Equal(distinct[n-1].key, r.key) {
-			fsm.MergeAudit(distinct[n-1].record, r.record)
+			rows.MergeAudit(distinct[n-1].record, r.record)
 		} else {
 			distinct = append(distinct, r)
 		}

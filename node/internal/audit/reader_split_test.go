@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/partition"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // sealableShard is a cluster of shard 1, and of its children 2 and 3 once a read has found it sealed.
@@ -17,16 +19,16 @@ type sealableShard struct {
 	parent *testShard
 }
 
-func (s sealableShard) View(_ context.Context, id uint32, _ bool, fn func(fsm.Reader) error) error {
-	if fsm.SealOf(s.parent.rows) == nil {
+func (s sealableShard) View(_ context.Context, id uint32, _ bool, fn func(rows.Reader) error) error {
+	if rows.SealOf(s.parent.rows) == nil {
 		return fn(s.parent.rows)
 	}
 	if id == 1 {
 		s.Publish(shard.EvenMap(2, 2, 3))
 		return &shard.Retired{Shard: id, Version: 2}
 	}
-	heir, other := fsm.SplitViews(s.parent.rows)
-	return fn([]fsm.Reader{heir, other}[id-2])
+	heir, other := partition.SplitViews(s.parent.rows)
+	return fn([]rows.Reader{heir, other}[id-2])
 }
 
 func TestAListOfRecordsContinuesAfterASplit(t *testing.T) {
@@ -40,7 +42,7 @@ func TestAListOfRecordsContinuesAfterASplit(t *testing.T) {
 		rec := &storagev1.AuditRecord{Id: make([]byte, 16), AtMs: i + 1, ExpiresMs: 1 << 45}
 		apply(&storagev1.Command{PutAudit: &storagev1.PutAudit{Records: []*storagev1.AuditRecord{rec}}})
 	}
-	split := &storagev1.Split{Parent: 1, Heir: 2, Other: 3, Pivot: fsm.Slots / 2, MapVersion: 2}
+	split := &storagev1.Split{Parent: 1, Heir: 2, Other: 3, Pivot: keys.Slots / 2, MapVersion: 2}
 	q, got := backend.AuditQuery{UntilMS: 1 << 60, Limit: 2}, ""
 	for _, cmd := range []*storagev1.Command{{BeginSplit: &storagev1.BeginSplit{Split: split}}, {SealSplit: &storagev1.SealSplit{Split: split}}} {
 		apply(cmd)

@@ -14,7 +14,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// The limits of a record's fields. Together they stay below fsm.MaxAuditRecordBytes.
+// The limits of a record's fields. Together they stay below bound.MaxAuditRecordBytes.
 const (
 	// maxLongBytes applies to the target and the detail, maxActorBytes to the actor, and maxShortBytes to the other fields.
 	maxLongBytes  = 1024

@@ -12,23 +12,26 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
-// rows is an fsm.State in memory.
-type rows map[string][]byte
+// memoryRows is an rows.State in memory.
+type memoryRows map[string][]byte
 
-func (r rows) Get(key []byte) ([]byte, bool) { value, ok := r[string(key)]; return value, ok }
-func (r rows) Set(key, value []byte)         { r[string(key)] = value }
-func (r rows) Delete(key []byte)             { delete(r, string(key)) }
+func (r memoryRows) Get(key []byte) ([]byte, bool) { value, ok := r[string(key)]; return value, ok }
+func (r memoryRows) Set(key, value []byte)         { r[string(key)] = value }
+func (r memoryRows) Delete(key []byte)             { delete(r, string(key)) }
 
-func (r rows) DeleteRange(start, end []byte) {
+func (r memoryRows) DeleteRange(start, end []byte) {
 	maps.DeleteFunc(r, func(key string, _ []byte) bool { return key >= string(start) && key < string(end) })
 }
 
-func (r rows) Scan(start, end []byte, fn func(key, value []byte) bool) {
+func (r memoryRows) Scan(start, end []byte, fn func(key, value []byte) bool) {
 	for _, key := range slices.Sorted(maps.Keys(r)) {
 		if key >= string(start) && key < string(end) && !fn([]byte(key), r[key]) {
 			return
@@ -37,7 +40,7 @@ func (r rows) Scan(start, end []byte, fn func(key, value []byte) bool) {
 }
 
 type testShard struct {
-	rows    rows
+	rows    memoryRows
 	machine *fsm.Machine
 	// A shard that is down has no leader. One that hangs has a leader that never responds.
 	down, hangs bool
@@ -56,16 +59,16 @@ type cluster struct {
 func newCluster(t *testing.T) *cluster {
 	c := &cluster{t: t, shards: map[uint32]*testShard{}}
 	for id := range uint32(4) {
-		s := &testShard{rows: rows{}}
+		s := &testShard{rows: memoryRows{}}
 		s.machine = fsm.Open(id+1, s.rows)
 		s.apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1}})
-		s.apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.MaxLevel}})
+		s.apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: bound.MaxLevel}})
 		c.shards[id+1] = s
 	}
 	return c
 }
 
-func (s *testShard) apply(cmd *storagev1.Command) fsm.Result {
+func (s *testShard) apply(cmd *storagev1.Command) result.Result {
 	results, _ := s.machine.Apply(s.rows, 1, &storagev1.Entry{Term: 1, StampMs: time.Now().UnixMilli(), Commands: []*storagev1.Command{cmd}})
 	return results[0]
 }
@@ -96,7 +99,7 @@ func (c *cluster) hasLeader(id uint32) (has bool) {
 	return has
 }
 
-func (c *cluster) Do(ctx context.Context, id uint32, cmd *storagev1.Command) (res fsm.Result, err error) {
+func (c *cluster) Do(ctx context.Context, id uint32, cmd *storagev1.Command) (res result.Result, err error) {
 	time.Sleep(time.Millisecond)
 	hangs := false
 	c.change(func(s *testShard) {
@@ -113,7 +116,7 @@ func (c *cluster) Do(ctx context.Context, id uint32, cmd *storagev1.Command) (re
 
 var errNoQuorum = errors.New("no quorum")
 
-func (c *cluster) View(_ context.Context, id uint32, stale bool, fn func(fsm.Reader) error) (err error) {
+func (c *cluster) View(_ context.Context, id uint32, stale bool, fn func(rows.Reader) error) (err error) {
 	c.change(func(s *testShard) {
 		if err = errNoQuorum; stale || !s.down {
 			err = fn(s.rows)

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -31,7 +31,7 @@ type writer struct {
 
 func newWriter(shards Shards, hasLeader func(shard uint32) bool) *writer {
 	w := &writer{shards: shards, hasLeader: hasLeader}
-	w.preferred.Store(rand.Int64N(fsm.Slots)) // spreads the nodes over the shards
+	w.preferred.Store(rand.Int64N(keys.Slots)) // spreads the nodes over the shards
 	return w
 }
 

@@ -14,7 +14,7 @@ type Reporter interface {
 	Timers() map[uint32]Timers
 	// TimersOf returns how many of them belong to a tenant.
 	TimersOf(tenant string) int64
-	// OldestTimers returns, by queue, since when the first of them has waited for a worker. Like fsm.OldestReady, it skips tenants that
+	// OldestTimers returns, by queue, since when the first of them has waited for a worker. Like query.OldestReady, it skips tenants that
 	// are paused or rate limited.
 	OldestTimers() map[string]int64
 	// Late returns the jobs that wait because the node is the bottleneck, whether they are timers or ready rows.

@@ -46,7 +46,7 @@ const (
 	KindDiskStalled Kind = 11
 	// KindConnector names a connector that the sender runs, and that other nodes therefore need not run.
 	KindConnector Kind = 12
-	// KindJournals lists journals that have changed at the sender, as in fsm.Effects.Journals.
+	// KindJournals lists journals that have changed at the sender, as in result.Effects.Journals.
 	KindJournals Kind = 13
 )
 

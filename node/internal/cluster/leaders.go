@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/api/leaderhint"
+	"github.com/carillon-scheduler/carillon/internal/api/routing"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 )
 
@@ -155,7 +155,7 @@ func (l *Leaders) Stores() []string {
 }
 
 // Hint says which node leads more than half of the shards.
-func (l *Leaders) Hint() leaderhint.Hint {
+func (l *Leaders) Hint() routing.LeaderHint {
 	_, hint := l.cached()
 	return hint
 }
@@ -168,21 +168,21 @@ func (l *Leaders) LeadingStore() string {
 	return ""
 }
 
-func hintFor(self string, leaders []string, shards int) leaderhint.Hint {
+func hintFor(self string, leaders []string, shards int) routing.LeaderHint {
 	led := map[string]int{}
 	for _, store := range leaders {
 		if led[store]++; 2*led[store] <= shards {
 			continue
 		}
 		if store == self {
-			return leaderhint.Self
+			return routing.LeaderSelf
 		}
-		return leaderhint.Other
+		return routing.LeaderOther
 	}
-	return leaderhint.None
+	return routing.LeaderNone
 }
 
-func (l *Leaders) cached() ([]string, leaderhint.Hint) {
+func (l *Leaders) cached() ([]string, routing.LeaderHint) {
 	c := &l.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -208,7 +208,7 @@ type leaderCache struct {
 	mu     sync.Mutex
 	at     time.Time
 	stores []string
-	hint   leaderhint.Hint
+	hint   routing.LeaderHint
 }
 
 // leaderCacheTTL is how long a result of Stores is reused.

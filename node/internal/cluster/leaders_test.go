@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/api/leaderhint"
+	"github.com/carillon-scheduler/carillon/internal/api/routing"
 )
 
 func TestAnAnnouncedLeaderExpiresUnlessItIsRepeated(t *testing.T) {
@@ -24,8 +24,8 @@ func TestAnAnnouncedLeaderExpiresUnlessItIsRepeated(t *testing.T) {
 }
 
 func TestTheHintNeedsMoreThanHalfOfAllShards(t *testing.T) {
-	for leaders, want := range map[string]leaderhint.Hint{
-		"a b a a": leaderhint.Self, "b b b": leaderhint.Other, "a a b b": leaderhint.None, "a a": leaderhint.None, "": leaderhint.None,
+	for leaders, want := range map[string]routing.LeaderHint{
+		"a b a a": routing.LeaderSelf, "b b b": routing.LeaderOther, "a a b b": routing.LeaderNone, "a a": routing.LeaderNone, "": routing.LeaderNone,
 	} {
 		if got := hintFor("a", strings.Fields(leaders), 4); got != want {
 			t.Errorf("leaders %q: got %q, want %q", leaders, got, want)

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // mapEvery is how often a node repeats its map, once that has a split.

@@ -13,9 +13,8 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/node/internal/calls"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/peer"
@@ -87,7 +86,7 @@ type Network struct {
 	mux       *peer.Mux
 	callsPath string
 	calls     http.Handler
-	forwarded calls.Server
+	forwarded callServer
 	// mounted maps the paths of further services to their handlers.
 	mounted sync.Map
 	// etcd is nil until this node's member of the control plane has started, and services until Serve.
@@ -135,7 +134,7 @@ func OpenNetwork(cfg NetworkConfig) (_ *Network, err error) {
 		Suspects: func(store string) bool { return nw.serving() && nw.services.Load().Router.Suspects(store) },
 	}
 	nw.callsPath, nw.calls = route.NewHandler(handler)
-	nw.forwarded = calls.Server{Service: route.NewService(handler), Logger: cfg.Logger}
+	nw.forwarded = callServer{Service: route.NewService(handler), Logger: cfg.Logger}
 	if nw.files, err = nw.creds.OpenFiles(); err != nil {
 		return nil, err
 	}

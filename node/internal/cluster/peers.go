@@ -11,11 +11,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/lineage"
-	"github.com/carillon-scheduler/carillon/node/internal/calls"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
+	"github.com/carillon-scheduler/carillon/node/lineage"
 	"github.com/carillon-scheduler/carillon/node/peer"
 	"github.com/carillon-scheduler/carillon/node/route"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
@@ -54,7 +53,7 @@ func (noTransport) RoundTrip(*http.Request) (*http.Response, error) {
 // Placement keeps it up to date. For a single node it is empty. It is safe for concurrent use once OpenNetwork has returned.
 type Peers struct {
 	// Calls carries forwarded commands and polls while the Network runs.
-	Calls calls.Pool
+	Calls callPool
 	// Client makes calls to other nodes. OpenNetwork replaces it, transport and relays.
 	Client    *http.Client
 	transport transport
@@ -138,7 +137,7 @@ func (ps *Peers) record(store string) control.StoreRecord {
 }
 
 // IsOld reports whether a store last registered with a release before 0.5.0. It is false for the records of LoadStores, which do not say.
-func IsOld(s control.StoreRecord) bool { return s.NodeID != 0 && s.Level < fsm.BaseLevel }
+func IsOld(s control.StoreRecord) bool { return s.NodeID != 0 && s.Level < bound.BaseLevel }
 
 // OldNodeError tells the operator what to do about a running node from before version 0.5.0.
 func OldNodeError(name string) error {

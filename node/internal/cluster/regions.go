@@ -3,7 +3,7 @@ package cluster
 import (
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/node/peer"
 )
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/control"
 )
 
 func TestStandbysCountOnlyWhileASwitchoverMovesTheVotes(t *testing.T) {

@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/server/slowness"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
@@ -33,12 +32,12 @@ type Watchdog struct {
 	longestSync atomic.Int64
 
 	mu      sync.Mutex
-	monitor slowness.Monitor
+	monitor peer.SlownessMonitor
 	// probeDue is when the current or next probe is due. probeBegan is zero unless it is waiting for the replica loop.
 	probeDue, probeBegan time.Time
 
 	// yielding is the verdict that the replicas last received. Only Run uses it.
-	yielding slowness.Verdict
+	yielding peer.SlownessVerdict
 }
 
 // Run probes the node until ctx ends.
@@ -64,7 +63,7 @@ func (w *Watchdog) Run(ctx context.Context) error {
 		before := used
 		used = cpuTime()
 		longestSync := max(time.Duration(w.longestSync.Swap(0)), w.Local.Host.SyncAge())
-		verdict := w.judge(slowness.Probe{Wait: wait, CPU: used - before, Sync: longestSync})
+		verdict := w.judge(peer.SlownessProbe{Wait: wait, CPU: used - before, Sync: longestSync})
 		if len(verdict.Successors) > 0 {
 			select {
 			case slow <- verdict.Successors:
@@ -83,7 +82,7 @@ func (w *Watchdog) NoteSync(took time.Duration) {
 
 // probe waits until the next probe is due, and then for an iteration of the replica loop. It returns how late that came.
 func (w *Watchdog) probe(ctx context.Context) (time.Duration, error) {
-	due := time.Now().Add(clock.Until(slowness.ProbeInterval))
+	due := time.Now().Add(clock.Until(peer.SlownessProbeInterval))
 	w.setProbe(due, time.Time{})
 	if err := loop.Sleep(ctx, time.Until(due)); err != nil {
 		return 0, err
@@ -100,10 +99,10 @@ func (w *Watchdog) setProbe(due, began time.Time) {
 }
 
 // judge records a probe, and starts or ends the handover. It returns the verdict on the node's speed.
-func (w *Watchdog) judge(p slowness.Probe) slowness.Verdict {
+func (w *Watchdog) judge(p peer.SlownessProbe) peer.SlownessVerdict {
 	peers, now := w.candidates(), time.Now()
 	// Listing the replicas is too expensive for every probe of an idle node, and matters only once the node is slow.
-	leads := slowness.MuchSlower(max(p.Wait, p.Sync), 0) && w.leads()
+	leads := peer.MuchSlower(max(p.Wait, p.Sync), 0) && w.leads()
 	w.mu.Lock()
 	verdict := w.monitor.Observe(now, p, leads, peers)
 	delay, demoted := w.monitor.Sustained(), w.monitor.Report(now, 0).Demoted
@@ -122,21 +121,21 @@ func (w *Watchdog) leads() bool {
 }
 
 // candidates returns the peers that could fire jobs.
-func (w *Watchdog) candidates() (peers []slowness.Peer) {
+func (w *Watchdog) candidates() (peers []peer.SlownessPeer) {
 	for _, p := range w.Peers.HomeStatus() {
 		if !p.Suspect && p.Clock.OK && !w.StalledDisks.Has(p.Store) {
-			peers = append(peers, slowness.Peer{Store: p.Store, Report: reportOf(p), RoundTrip: p.Clock.RoundTrip})
+			peers = append(peers, peer.SlownessPeer{Store: p.Store, SlownessReport: reportOf(p), RoundTrip: p.Clock.RoundTrip})
 		}
 	}
 	return peers
 }
 
-func reportOf(p peer.PeerStatus) slowness.Report {
-	return slowness.Report{Delay: p.Delay, Demoted: p.Demoted}
+func reportOf(p peer.PeerStatus) peer.SlownessReport {
+	return peer.SlownessReport{Delay: p.Delay, Demoted: p.Demoted}
 }
 
 // toAny returns the verdict for a node that cannot fire jobs, but still replicates at full speed.
-func (w *Watchdog) toAny(peers []slowness.Peer) (v slowness.Verdict) {
+func (w *Watchdog) toAny(peers []peer.SlownessPeer) (v peer.SlownessVerdict) {
 	for _, p := range peers {
 		v.Successors = append(v.Successors, p.Store)
 	}
@@ -145,7 +144,7 @@ func (w *Watchdog) toAny(peers []slowness.Peer) (v slowness.Verdict) {
 }
 
 // yield passes a verdict to the replicas if it has changed, and logs the start of a handover.
-func (w *Watchdog) yield(v slowness.Verdict, reason string, details ...any) {
+func (w *Watchdog) yield(v peer.SlownessVerdict, reason string, details ...any) {
 	if slices.Equal(v.Successors, w.yielding.Successors) && slices.Equal(v.Quorum, w.yielding.Quorum) {
 		return
 	}
@@ -186,8 +185,8 @@ func (w *Watchdog) CheckMayLead(store string) error {
 		return fmt.Errorf("the disk of store %s stalls", store)
 	}
 	own := w.health()
-	target := slowness.Report{Delay: own.Delay, Demoted: own.Demoted}
-	cluster := []slowness.Report{target}
+	target := peer.SlownessReport{Delay: own.Delay, Demoted: own.Demoted}
+	cluster := []peer.SlownessReport{target}
 	for _, p := range w.Peers.HomeStatus() {
 		isUnusable := p.Suspect || p.Clock.Known && !p.Clock.OK
 		switch {

@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/eventlog"
 )
 
 // Cap applies eventlog.Cap to the checkpoint of every consumer. The shards in ends must not be running. It may be repeated, and may

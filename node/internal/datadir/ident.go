@@ -12,7 +12,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/server/lineage"
+	"github.com/carillon-scheduler/carillon/node/lineage"
 	"github.com/carillon-scheduler/carillon/store"
 )
 

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/internal/recovery"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // Plan says which replica each shard continues from.

@@ -11,12 +11,12 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // obstacleWait is how long an obstacle must last before the attempt may be replaced. A node that reopens is briefly unreachable.
@@ -71,7 +71,7 @@ func (o *Operator) FailOver(ctx context.Context, req *carillonv1.FailOverRequest
 const remedyOnceFenced = "stop it to complete the failover, or empty the directories of the fenced nodes to keep it"
 
 func refuse(format string, args ...any) error {
-	return gateway.Refuse(fsm.FailedPrecondition, "", format, args...)
+	return gateway.Refuse(result.FailedPrecondition, "", format, args...)
 }
 
 func checkTarget(s survey, to string) error {

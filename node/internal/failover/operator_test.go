@@ -11,9 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/node/internal/peerrpc"
-	"github.com/carillon-scheduler/carillon/node/internal/standby"
 	"github.com/carillon-scheduler/carillon/node/peer"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -223,9 +222,9 @@ func TestAReplacementComparesTheOriginalReplicas(t *testing.T) {
 func TestASavedCoveredTimeInTheFutureIsIgnored(t *testing.T) {
 	engine, now := storeWith(t, mapAfter(), map[uint32]*storagev1.Meta{1: {}, 2: {}}), time.Now()
 	past := now.Add(-time.Hour).UnixMilli()
-	saved := &standby.Copy{}
+	saved := &ControlCopy{}
 	saved.CoveredMS = map[uint32]int64{1: past, 2: now.Add(time.Hour).UnixMilli()}
-	ok(t, standby.Save(engine, saved))
+	ok(t, saveCopy(engine, saved))
 	inventory, err := ReadInventory(engine, nil)
 	ok(t, err)
 	if got := inventory.Replicas; got[0].PointMS != past || got[1].PointMS != 1000 {

@@ -3,7 +3,7 @@ package failover
 import (
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // partOf returns the choices that a store may have carried out in this attempt and in those that it replaces, with the latest map.

@@ -12,9 +12,9 @@ import (
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/internal/peerrpc"
 	"github.com/carillon-scheduler/carillon/node/peer"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // The calls between nodes use the Connect protocol with JSON, because their messages are the records that the data directory stores.
@@ -80,8 +80,8 @@ func (m method[Req, Res]) servedBy(self string, handle func(context.Context, Req
 	return connect.Method{Spec: m.spec(), Handler: serve}
 }
 
-// result is the outcome of a call to one node.
-type result[Res any] struct {
+// peerResult is the outcome of a call to one node.
+type peerResult[Res any] struct {
 	node Node
 	res  Res
 	err  error
@@ -90,8 +90,8 @@ type result[Res any] struct {
 // callAll makes the call to all nodes at once. For p's own node, it calls local.
 func (m method[Req, Res]) callAll(
 	ctx context.Context, p *Participant, nodes []Node, req Req, local func(context.Context, Req) (Res, error),
-) []result[Res] {
-	return shard.All(ctx, nodes, func(ctx context.Context, n Node) (r result[Res]) {
+) []peerResult[Res] {
+	return shard.All(ctx, nodes, func(ctx context.Context, n Node) (r peerResult[Res]) {
 		ctx, cancel := context.WithTimeout(ctx, m.timeout)
 		defer cancel()
 		if r.node = n; n.Store == p.cfg.Self.Store {

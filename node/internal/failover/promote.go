@@ -7,11 +7,12 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/internal/recovery"
 	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/node/split"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -72,7 +73,7 @@ func replaceByChildren(engine store.Engine, m *shard.Map, parent uint32) error {
 	if err := replica.DiscardReplayed(engine, offspring(m, parent)...); err != nil {
 		return err
 	}
-	if _, err := recovery.Amend(engine, parent, func(rows fsm.State) error { return forgetOtherSplits(rows, m, parent) }); err != nil {
+	if _, err := recovery.Amend(engine, parent, func(rows rows.State) error { return forgetOtherSplits(rows, m, parent) }); err != nil {
 		return err
 	}
 	if _, err := recovery.Divide(engine, m, parent); err != nil {
@@ -92,7 +93,7 @@ func offspring(m *shard.Map, id uint32) []uint32 {
 
 // forgetOtherSplits undoes what a shard's log has said about splits, unless it ends in the seal that m has. The end of the log may not
 // have been committed, so it can contradict the map.
-func forgetOtherSplits(rows fsm.State, m *shard.Map, id uint32) error {
+func forgetOtherSplits(rows rows.State, m *shard.Map, id uint32) error {
 	return recovery.EditMeta(rows, func(meta *storagev1.Meta) {
 		if known, _ := m.SplitOf(id); meta.Seal == nil || split.FromMessage(meta.Split) != known {
 			meta.Split, meta.Seal, meta.CancelledHeir = nil, nil, 0
@@ -103,15 +104,15 @@ func forgetOtherSplits(rows fsm.State, m *shard.Map, id uint32) error {
 // quarantine amends a shard as a restore does. Its history stays until the shard registers, so that an attempt which replaces this one
 // can still match the consumers' checkpoints with it.
 func quarantine(engine store.Engine, m *shard.Map, c Choice) error {
-	_, err := recovery.Amend(engine, c.Shard, func(rows fsm.State) error {
-		history := fsm.ReadMeta(rows).History
-		if err := forgetOtherSplits(rows, m, c.Shard); err != nil {
+	_, err := recovery.Amend(engine, c.Shard, func(state rows.State) error {
+		history := rows.ReadMeta(state).History
+		if err := forgetOtherSplits(state, m, c.Shard); err != nil {
 			return err
 		}
-		if err := fsm.BeginQuarantine(rows, c.PointMS, uint64(time.Now().UnixMicro())); err != nil {
+		if err := fsm.BeginQuarantine(state, c.PointMS, uint64(time.Now().UnixMicro())); err != nil {
 			return err
 		}
-		return recovery.EditMeta(rows, func(meta *storagev1.Meta) { meta.History = history })
+		return recovery.EditMeta(state, func(meta *storagev1.Meta) { meta.History = history })
 	})
 	return err
 }

@@ -3,12 +3,14 @@ package failover
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/node/split"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -17,11 +19,11 @@ func storeWith(t *testing.T, m *shard.Map, metas map[uint32]*storagev1.Meta) sto
 	engine := store.OpenMemory()
 	ok(t, hosted.SaveMap(engine, m))
 	for id, meta := range metas {
-		meta.Level, meta.LeaderTerm, meta.ClockMs, meta.Fencing = fsm.BaseLevel, 1, 1000, 70
+		meta.Level, meta.LeaderTerm, meta.ClockMs, meta.Fencing = bound.BaseLevel, 1, 1000, 70
 		row, err := meta.MarshalVT()
 		ok(t, err)
 		b := engine.NewBatch()
-		b.Set(store.AppendKey(nil, id, fsm.MetaKey()), row)
+		b.Set(store.AppendKey(nil, id, keys.Meta()), row)
 		_, err = engine.Commit(b, false)
 		ok(t, err)
 		ok(t, replica.Bootstrap(engine, []replica.Seed{{Shard: id, ID: 7, Voters: []uint64{5, 6, 7}}}))
@@ -70,7 +72,7 @@ func TestPromotionLeavesEveryShardOfTheMapAsASoleVoterInQuarantine(t *testing.T)
 				if !exists || state.ID != replica.ReplayedID || len(state.Conf().Voters) != 1 || state.Gen() != 1 {
 					t.Fatalf("shard %d cannot be registered: %+v", choice.Shard, state)
 				}
-				meta := fsm.ReadMeta(store.NewReader(engine, choice.Shard))
+				meta := rows.ReadMeta(store.NewReader(engine, choice.Shard))
 				if meta.GetQuarantine().GetBackupMs() != 1000 || meta.Fencing <= 70 || meta.Split != nil || (meta.AcceptedTotal == accepted) != (choice.Shard == c.heir) {
 					t.Errorf("shard %d: %v", choice.Shard, meta)
 				}

@@ -7,16 +7,15 @@ import (
 	"slices"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/internal/audit"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/recovery"
-	"github.com/carillon-scheduler/carillon/node/internal/standby"
 	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -27,7 +26,7 @@ func rebuild(ctx context.Context, cfg Config, engine store.Engine, r *Record) er
 	if err != nil {
 		return err
 	}
-	saved, err := standby.Load(engine)
+	saved, err := LoadCopy(engine)
 	if err != nil {
 		return err
 	}
@@ -49,7 +48,7 @@ func rebuild(ctx context.Context, cfg Config, engine store.Engine, r *Record) er
 }
 
 // rewriteStore discards the replicas that were not chosen, and replaces the store's copies of the control plane. saved may be nil.
-func rewriteStore(engine store.Engine, self Node, r *Record, m *shard.Map, saved *standby.Copy) error {
+func rewriteStore(engine store.Engine, self Node, r *Record, m *shard.Map, saved *ControlCopy) error {
 	own := r.shardsOf(self.Store)
 	err := replica.KeepOnly(engine, func(id uint32) bool { return slices.ContainsFunc(own, func(c Choice) bool { return c.Shard == id }) })
 	if err != nil {
@@ -74,7 +73,7 @@ func rewriteStore(engine store.Engine, self Node, r *Record, m *shard.Map, saved
 				saved.Stores[i].State = control.StoreGone
 			}
 		}
-		if err := standby.Save(engine, saved); err != nil {
+		if err := saveCopy(engine, saved); err != nil {
 			return err
 		}
 	}
@@ -86,7 +85,7 @@ func (a *Attempt) regions() control.Regions {
 }
 
 // buildControlPlane creates a control plane that awaits every participant. saved is the builder's copy, after rewriteStore.
-func buildControlPlane(ctx context.Context, cfg Config, r *Record, m *shard.Map, saved *standby.Copy) error {
+func buildControlPlane(ctx context.Context, cfg Config, r *Record, m *shard.Map, saved *ControlCopy) error {
 	if saved == nil {
 		return errors.New("this node has lost its copy")
 	}

@@ -5,15 +5,14 @@ import (
 	"maps"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/recovery"
-	"github.com/carillon-scheduler/carillon/node/internal/standby"
 	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/node/split"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -88,7 +87,7 @@ func ReadInventory(source store.Source, coveredMS map[uint32]int64) (Inventory, 
 }
 
 func readInventory(source store.Source, coveredMS map[uint32]int64) (inv Inventory, err error) {
-	saved, err := standby.Load(source)
+	saved, err := LoadCopy(source)
 	if err != nil {
 		return inv, err
 	}
@@ -97,7 +96,7 @@ func readInventory(source store.Source, coveredMS map[uint32]int64) (inv Invento
 		return inv, err
 	}
 	if saved == nil {
-		saved = &standby.Copy{}
+		saved = &ControlCopy{}
 	}
 	nowMS := time.Now().UnixMilli()
 	maps.DeleteFunc(saved.CoveredMS, func(_ uint32, ms int64) bool { return ms > nowMS }) // the clock has been set back since
@@ -113,10 +112,10 @@ func readInventory(source store.Source, coveredMS map[uint32]int64) (inv Invento
 	}
 	tails, err := replica.ReadLogTails(source)
 	for i := 0; err == nil && i < len(tails); i++ {
-		id, rows := tails[i].Shard, store.NewReader(source, tails[i].Shard)
-		err = shard.Decode(id, rows, func(r fsm.Reader) error {
-			inv.Replicas = append(inv.Replicas, describe(tails[i], fsm.ReadMeta(r), max(saved.CoveredMS[id], coveredMS[id])))
-			return rows.Err()
+		id, reader := tails[i].Shard, store.NewReader(source, tails[i].Shard)
+		err = shard.Decode(id, reader, func(r rows.Reader) error {
+			inv.Replicas = append(inv.Replicas, describe(tails[i], rows.ReadMeta(r), max(saved.CoveredMS[id], coveredMS[id])))
+			return reader.Err()
 		})
 	}
 	return inv, err

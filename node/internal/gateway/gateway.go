@@ -11,16 +11,16 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/journalwatch"
-	"github.com/carillon-scheduler/carillon/internal/server/tuning"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/regroup"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/route"
+	"github.com/carillon-scheduler/carillon/node/tuning"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // maxCancelled limits the workers that are notified at once of the cancellations in one log entry. The others learn of them from
@@ -47,14 +47,14 @@ type Gateway struct {
 	Router *route.Router
 	Poller *route.Poller
 	// Journals has the calls that wait at this node for a change to a journal.
-	Journals journalwatch.Watcher
+	Journals backend.JournalWatcher
 
-	splits    *regroup.Regrouper
+	splits    *shard.Regrouper
 	handovers handovers
 	hintsSent atomic.Uint64
 }
 
-// systemClock implements regroup.Clock.
+// systemClock implements shard.RegroupClock.
 type systemClock struct{}
 
 func (systemClock) Now() time.Time                                   { return time.Now() }
@@ -62,7 +62,7 @@ func (systemClock) Sleep(ctx context.Context, d time.Duration) error { return lo
 
 // New returns a gateway and registers its messages with cfg.Gossip. The caller must run its Poller.
 func New(cfg Config) *Gateway {
-	gw, local := &Gateway{Config: cfg, splits: regroup.New(cfg.Local.Map, systemClock{})}, cfg.Local
+	gw, local := &Gateway{Config: cfg, splits: shard.NewRegrouper(cfg.Local.Map, systemClock{})}, cfg.Local
 	gw.Router = route.New(route.Config{
 		Self: local.Store, Local: local, Dial: cfg.Peers.Addr, HTTP: cfg.Peers.Client, Leader: cfg.Leaders.Of, Logger: cfg.Logger,
 		IsStandby: cfg.Peers.IsStandby, WrapClient: cfg.Peers.Calls.Client,
@@ -94,7 +94,7 @@ func New(cfg Config) *Gateway {
 
 // Do applies cmd to a shard, on whichever node leads it. If the shard has been split, a command about jobs or leases goes to its
 // descendants, and any other fails with *shard.Retired.
-func (gw *Gateway) Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (res fsm.Result, err error) {
+func (gw *Gateway) Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (res result.Result, err error) {
 	err = gw.handovers.call(ctx, shard, func() (final bool, err error) {
 		res, err = gw.splits.Do(ctx, shard, cmd, gw.Router.DoAll)
 		return false, err
@@ -115,10 +115,10 @@ func (gw *Gateway) DoAll(ctx context.Context, cmds []shard.Command) []shard.Outc
 
 // View calls fn with a snapshot of the shard's committed rows. It reads this node's replica if that is a voter or, for a stale
 // read, a standby. Otherwise it reads another node's. If the shard has been split, it fails with *shard.Retired and does not call fn.
-func (gw *Gateway) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
-	open := func(fn func(fsm.Reader) error) error { return gw.view(ctx, shard, stale, fn) }
+func (gw *Gateway) View(ctx context.Context, shard uint32, stale bool, fn func(rows.Reader) error) error {
+	open := func(fn func(rows.Reader) error) error { return gw.view(ctx, shard, stale, fn) }
 	return gw.handovers.call(ctx, shard, func() (called bool, err error) {
-		err = gw.splits.View(ctx, shard, open, func(r fsm.Reader) error {
+		err = gw.splits.View(ctx, shard, open, func(r rows.Reader) error {
 			called = true
 			return fn(r)
 		})
@@ -126,7 +126,7 @@ func (gw *Gateway) View(ctx context.Context, shard uint32, stale bool, fn func(f
 	})
 }
 
-func (gw *Gateway) view(ctx context.Context, id uint32, stale bool, fn func(fsm.Reader) error) error {
+func (gw *Gateway) view(ctx context.Context, id uint32, stale bool, fn func(rows.Reader) error) error {
 	s, _ := gw.Local.Host.StatusOf(id)
 	// A follower cannot catch up with its leader while its disk stalls.
 	wouldHang := !stale && gw.DiskStalled() && gw.Leaders.Of(id) != gw.Local.Store
@@ -143,11 +143,11 @@ func (gw *Gateway) view(ctx context.Context, id uint32, stale bool, fn func(fsm.
 				return &shard.Unavailable{Reason: fmt.Sprintf("no node that could serve shard %d is reachable", id), RetryAfter: handoverWait}
 			}
 		}
-		err := gw.Router.View(ctx, id, stale, readers, func(r fsm.Reader) error { return shard.Decode(id, r, fn) })
+		err := gw.Router.View(ctx, id, stale, readers, func(r rows.Reader) error { return shard.Decode(id, r, fn) })
 		gw.Local.CorruptRows.Observe(id, err)
 		return err
 	}
-	return route.APIError(gw.Local.View(ctx, id, stale, regroup.UnlessSealed(fn)))
+	return route.APIError(gw.Local.View(ctx, id, stale, shard.UnlessSealed(fn)))
 }
 
 // Shards returns the shards of the cluster, in order.
@@ -204,7 +204,7 @@ func (gw *Gateway) Hint(store string, queues []string) {
 func (gw *Gateway) HintsSent() uint64 { return gw.hintsSent.Load() }
 
 // Cancelled interrupts the polls of the workers that hold these leases, on every node, so that they send a heartbeat at once.
-func (gw *Gateway) Cancelled(leases []fsm.LeaseRef) {
+func (gw *Gateway) Cancelled(leases []result.LeaseRef) {
 	var workers []string
 	for _, l := range leases {
 		if !slices.Contains(workers, l.Worker) && len(workers) < maxCancelled {
@@ -216,6 +216,6 @@ func (gw *Gateway) Cancelled(leases []fsm.LeaseRef) {
 }
 
 // Refuse returns an error that the API reports as a rejection with the given code, naming the given field of the request.
-func Refuse(code fsm.Code, field, format string, args ...any) error {
-	return &shard.Refused{Refusal: &fsm.Refusal{Code: code, Field: field, Message: fmt.Sprintf(format, args...)}}
+func Refuse(code result.Code, field, format string, args ...any) error {
+	return &shard.Refused{Refusal: &result.Refusal{Code: code, Field: field, Message: fmt.Sprintf(format, args...)}}
 }

@@ -6,9 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/regroup"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 const (
@@ -55,11 +54,11 @@ func (h *handovers) shouldRepeat(shardID uint32, err error, repeated bool) bool 
 }
 
 // propose sends commands, and sends again those that a handover has rejected.
-func (h *handovers) propose(ctx context.Context, cmds []shard.Command, send regroup.Sender) []shard.Outcome {
+func (h *handovers) propose(ctx context.Context, cmds []shard.Command, send shard.Sender) []shard.Outcome {
 	return h.attempt(ctx, cmds, send, false)
 }
 
-func (h *handovers) attempt(ctx context.Context, cmds []shard.Command, send regroup.Sender, repeated bool) []shard.Outcome {
+func (h *handovers) attempt(ctx context.Context, cmds []shard.Command, send shard.Sender, repeated bool) []shard.Outcome {
 	outcomes := send(ctx, cmds)
 	var again []shard.Command
 	var at []int

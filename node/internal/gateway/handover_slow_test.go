@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 func TestARequestWhoseAttemptsAreSlowIsRepeatedOnlyOnce(t *testing.T) {

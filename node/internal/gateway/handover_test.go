@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 func TestOnlyCommandsWithoutEffectAreRepeatedDuringAHandover(t *testing.T) {

@@ -3,8 +3,8 @@ package hosted
 import (
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // HolderOf returns the stored replica that has a shard's rows: the shard's own or, if it has not started here yet, its nearest

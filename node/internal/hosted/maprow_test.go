@@ -5,13 +5,13 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 func TestTheMapRowKeepsItsFormat(t *testing.T) {
 	m := shard.EvenMap(7, 1, 300)
-	row := slices.Concat([]byte{1, 7, 2, 1, 0xac, 2}, bytes.Repeat([]byte{1}, fsm.Slots/2), bytes.Repeat([]byte{0xac, 2}, fsm.Slots/2))
+	row := slices.Concat([]byte{1, 7, 2, 1, 0xac, 2}, bytes.Repeat([]byte{1}, keys.Slots/2), bytes.Repeat([]byte{0xac, 2}, keys.Slots/2))
 	if !bytes.Equal(m.Encode(), row) {
 		t.Error("the encoding has changed")
 	}

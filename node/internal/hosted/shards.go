@@ -9,15 +9,17 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/quarantine"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/api/staleness"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
-	"github.com/carillon-scheduler/carillon/node/internal/quarantine"
 	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -43,7 +45,7 @@ type Shards struct {
 	Host   *replica.Host
 	Clock  Clock
 	// Quarantine has the restored shards that this node leads, until they are released.
-	Quarantine *quarantine.Gate
+	Quarantine *QuarantineGate
 	// CorruptRows observes the outcome of reads.
 	CorruptRows *alarm.CorruptRows
 	// CoveredMS returns a time before which a standby has every acknowledged write, or 0.
@@ -56,13 +58,13 @@ type Shards struct {
 func (h *Shards) Propose(ctx context.Context, cmds []shard.Command, canWait bool) []shard.Outcome {
 	type delivery struct {
 		i      int
-		result fsm.Result
+		result result.Result
 		err    error
 	}
 	done := make(chan delivery, len(cmds))
 	cmds = slices.Clone(cmds) // the caller may send its commands again
 	for i := range cmds {
-		cmds[i].Done = func(res fsm.Result, err error) { done <- delivery{i, res, err} }
+		cmds[i].Done = func(res result.Result, err error) { done <- delivery{i, res, err} }
 	}
 	switch polled := backend.ConcurrentPoll(ctx); {
 	case canWait:
@@ -91,7 +93,7 @@ func (h *Shards) Propose(ctx context.Context, cmds []shard.Command, canWait bool
 
 // View calls fn with a snapshot of this node's replica of the shard. Unless stale is set, the snapshot includes every write that
 // was acknowledged before the call. staleness.Of returns its age.
-func (h *Shards) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
+func (h *Shards) View(ctx context.Context, shard uint32, stale bool, fn func(rows.Reader) error) error {
 	if err := h.Host.Read(ctx, shard, stale); err != nil {
 		return err
 	}
@@ -102,7 +104,7 @@ func (h *Shards) View(ctx context.Context, shard uint32, stale bool, fn func(fsm
 		}
 		age = h.age(shard)
 	}
-	return h.Snapshot(shard, func(r fsm.Reader) error { return fn(agedReader{r, age}) })
+	return h.Snapshot(shard, func(r rows.Reader) error { return fn(agedReader{r, age}) })
 }
 
 // age returns the age of a replica's rows. A standby that has not heard from a leader since its start knows when it last had.
@@ -118,7 +120,7 @@ func (h *Shards) age(shard uint32) staleness.Age {
 
 // agedReader is a snapshot that knows its age.
 type agedReader struct {
-	fsm.Reader
+	rows.Reader
 	age staleness.Age
 }
 
@@ -126,7 +128,7 @@ func (r agedReader) Staleness() staleness.Age { return r.age }
 
 // Snapshot calls fn with a snapshot of the shard's rows on this node, without checking that they are up to date. A row that
 // cannot be decoded raises an alarm, and is a *shard.CorruptError.
-func (h *Shards) Snapshot(id uint32, fn func(fsm.Reader) error) (err error) {
+func (h *Shards) Snapshot(id uint32, fn func(rows.Reader) error) (err error) {
 	snap, err := h.Engine.NewSnapshot()
 	if err != nil {
 		return err
@@ -159,8 +161,8 @@ func (h *Shards) Firing() (led []uint32) {
 // FirstTimer returns when the shard's earliest timer is due, if it has one. The timers of a shard in quarantine are never due.
 func (h *Shards) FirstTimer(shard uint32) (atMS int64, ok bool, err error) {
 	r := store.NewReader(h.Engine, shard)
-	if !fsm.InQuarantine(r) {
-		atMS, ok = fsm.FirstTimer(r)
+	if !quarantine.Active(r) {
+		atMS, ok = query.FirstTimer(r)
 	}
 	return atMS, ok, r.Err()
 }

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/control"
 )
 
 // IsBackedUp reports whether an access record belongs in a backup. The signing key does not, because a restored cluster must reject the

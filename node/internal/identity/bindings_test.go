@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/control"
 )
 
 // principal returns the caller with the given claims once b is the only binding.

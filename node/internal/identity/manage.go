@@ -7,19 +7,19 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // This file implements backend.AccessStore, which documents the methods.
 
 var _ backend.AccessStore = (*Store)(nil)
 
-func refuse(code fsm.Code, format string, args ...any) error {
-	return &shard.Refused{Refusal: &fsm.Refusal{Code: code, Message: fmt.Sprintf(format, args...)}}
+func refuse(code result.Code, format string, args ...any) error {
+	return &shard.Refused{Refusal: &result.Refusal{Code: code, Message: fmt.Sprintf(format, args...)}}
 }
 
 // apiError translates the errors of the control plane. isChange says whether the call may have been applied despite them.
@@ -47,11 +47,11 @@ func (s *Store) CreateToken(ctx context.Context, t access.Token) (stored access.
 			stored = same.Token
 			return nil, nil
 		case v.has(tokenPrefix + t.Name):
-			return nil, refuse(fsm.AlreadyExists, "token %q already exists; revoke it, or choose another name", t.Name)
+			return nil, refuse(result.AlreadyExists, "token %q already exists; revoke it, or choose another name", t.Name)
 		case same != nil:
-			return nil, refuse(fsm.AlreadyExists, "another token has the same secret; generate a new one")
+			return nil, refuse(result.AlreadyExists, "another token has the same secret; generate a new one")
 		case len(v.tokens) >= access.MaxTokens:
-			return nil, refuse(fsm.ResourceExhausted, "a cluster can have at most %d tokens; revoke expired or unused ones", access.MaxTokens)
+			return nil, refuse(result.ResourceExhausted, "a cluster can have at most %d tokens; revoke expired or unused ones", access.MaxTokens)
 		}
 		stored = t
 		return values{tokenPrefix + t.Name: encode(tokenRecord{
@@ -76,7 +76,7 @@ func (s *Store) RevokeToken(ctx context.Context, name string) error {
 func (s *Store) PutBinding(ctx context.Context, b access.Binding) error {
 	return apiError(s.change(ctx, func(v *snapshot) (values, error) {
 		if !v.has(bindingPrefix+b.Name) && len(v.bindings) >= access.MaxBindings {
-			return nil, refuse(fsm.ResourceExhausted, "a cluster can have at most %d bindings; delete unused ones", access.MaxBindings)
+			return nil, refuse(result.ResourceExhausted, "a cluster can have at most %d bindings; delete unused ones", access.MaxBindings)
 		}
 		return values{bindingPrefix + b.Name: encode(bindingRecordOf(b))}, nil
 	}), true)
@@ -97,7 +97,7 @@ func (s *Store) DeleteBinding(ctx context.Context, name string) error {
 func (s *Store) remove(ctx context.Context, kind, prefix, name string) error {
 	return apiError(s.change(ctx, func(v *snapshot) (values, error) {
 		if !v.has(prefix + name) {
-			return nil, refuse(fsm.NotFound, "%s %q does not exist", kind, name)
+			return nil, refuse(result.NotFound, "%s %q does not exist", kind, name)
 		}
 		return values{prefix + name: nil}, nil
 	}), true)

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/control"
 )
 
 // Keys of the access records. Their values are JSON, and the types in this file are their stored format.

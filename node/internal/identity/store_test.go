@@ -16,10 +16,11 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -36,7 +37,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func wantRefusal(t *testing.T, err error, code fsm.Code) {
+func wantRefusal(t *testing.T, err error, code result.Code) {
 	t.Helper()
 	if refused, ok := errors.AsType[*shard.Refused](err); !ok || refused.Refusal.Code != code {
 		t.Fatalf("got %v, want a refusal with code %v", err, code)
@@ -77,7 +78,7 @@ func newCluster(t testing.TB, nodes int) *testCluster {
 		uuid := fmt.Sprint("s", i)
 		seed.Stores = append(seed.Stores, uuid)
 		c.configs = append(c.configs, Config{Plane: c.Plane(), ModeFile: &memoryFile{}, StoreUUID: uuid, WaitFor: func(string) {}, Logger: quiet})
-		c.register(t, i, fsm.MaxLevel)
+		c.register(t, i, bound.MaxLevel)
 	}
 	must(t, c.Plane().Bootstrap(t.Context(), seed))
 	return c
@@ -213,7 +214,7 @@ func TestCreatingATokenCanBeRepeatedAfterALostResponse(t *testing.T) {
 	otherSecret.Hash, otherGrants.Grants, otherName.Name = access.HashOf("other"), []access.Grant{access.Unrestricted()}, "cd"
 	for _, token := range []access.Token{otherSecret, otherGrants, otherName} {
 		_, err := s.CreateToken(t.Context(), token)
-		wantRefusal(t, err, fsm.AlreadyExists)
+		wantRefusal(t, err, result.AlreadyExists)
 	}
 }
 
@@ -232,11 +233,11 @@ func TestTheNumbersOfTokensAndBindingsAreLimited(t *testing.T) {
 	}))
 	createToken(t, s, newToken("last"))
 	_, err := s.CreateToken(t.Context(), newToken("extra"))
-	wantRefusal(t, err, fsm.ResourceExhausted)
+	wantRefusal(t, err, result.ResourceExhausted)
 	for range 2 { // replacing one needs no room
 		must(t, s.PutBinding(t.Context(), access.Binding{Name: "last", Certificate: "x"}))
 	}
-	wantRefusal(t, s.PutBinding(t.Context(), access.Binding{Name: "extra", Certificate: "x"}), fsm.ResourceExhausted)
+	wantRefusal(t, s.PutBinding(t.Context(), access.Binding{Name: "extra", Certificate: "x"}), result.ResourceExhausted)
 }
 
 func TestNoFounderServesBeforeTheOneWithTheAdminTokenHasStarted(t *testing.T) {

@@ -9,11 +9,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -24,7 +24,7 @@ func TestFailuresToCopySettingsAreLoggedAndCounted(t *testing.T) {
 		s := &Settings{
 			plane: control.NewMemory().Plane(), shards: shard.NewLiveMap(shard.EvenMap(1, 1)), logger: logger, now: func() int64 { return 1 },
 			wake: loop.NewSignal(), led: map[uint32]bool{1: true}, behind: map[uint32]bool{}, failures: NewFailures(logger),
-			view: func(shard uint32, fn func(fsm.Reader) error) error { return fn(store.NewReader(engine, shard)) },
+			view: func(shard uint32, fn func(rows.Reader) error) error { return fn(store.NewReader(engine, shard)) },
 			doAll: func(context.Context, []shard.Command) []shard.Outcome {
 				return []shard.Outcome{{Err: errors.New("no quorum")}}
 			},

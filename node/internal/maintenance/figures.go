@@ -7,11 +7,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard/taskfigures"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/taskfigures"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -56,8 +57,8 @@ func (f *Figures) Count(ctx context.Context) {
 // countShard stops at the events that the shard has when it begins, so that a busy shard cannot keep the others waiting.
 func (f *Figures) countShard(ctx context.Context, id uint32) error {
 	var meta *storagev1.Meta
-	err := f.Local.Snapshot(id, func(r fsm.Reader) error {
-		meta = fsm.ReadMeta(r)
+	err := f.Local.Snapshot(id, func(r rows.Reader) error {
+		meta = rows.ReadMeta(r)
 		return nil
 	})
 	if err != nil || meta.Quarantine != nil || meta.Seal != nil {
@@ -65,7 +66,7 @@ func (f *Figures) countShard(ctx context.Context, id uint32) error {
 	}
 	for counted := meta.FiguresOffset; counted < meta.EventOffset; {
 		var batch *taskfigures.Batch
-		err := f.Local.Snapshot(id, func(r fsm.Reader) error {
+		err := f.Local.Snapshot(id, func(r rows.Reader) error {
 			batch = taskfigures.ReadBatch(r)
 			return nil
 		})
@@ -87,7 +88,7 @@ func (f *Figures) countShard(ctx context.Context, id uint32) error {
 func (f *Figures) storeNext(ctx context.Context, id uint32, batch *taskfigures.Batch) (isAccepted bool, err error) {
 	var put *storagev1.PutFigures
 	var cells []*taskfigures.Cell
-	err = f.Local.View(ctx, id, false, func(r fsm.Reader) error {
+	err = f.Local.View(ctx, id, false, func(r rows.Reader) error {
 		put, cells = batch.Next(r)
 		return nil
 	})
@@ -101,7 +102,7 @@ func (f *Figures) storeNext(ctx context.Context, id uint32, batch *taskfigures.B
 	case res.Refusal == nil:
 		f.Counted(cells)
 		return true, nil
-	case res.Refusal.Code == fsm.InvalidArgument:
+	case res.Refusal.Code == result.InvalidArgument:
 		return false, errors.New(res.Refusal.Message)
 	}
 	return false, nil

@@ -5,7 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -79,12 +80,12 @@ func (hk *Housekeeper) trimEvents(ctx context.Context, shards []uint32) error {
 	total := uint64(0)
 	for i, shard := range shards {
 		r := store.NewReader(hk.Local.Engine, shard)
-		if metas[i] = fsm.ReadMeta(r); r.Err() != nil {
+		if metas[i] = rows.ReadMeta(r); r.Err() != nil {
 			return r.Err()
 		}
 		// Trimmed events stay on the disk until a compaction. Counting them would trim the rest of the log again in every round.
 		size, err := hk.Local.Engine.DiskBytes(
-			store.AppendKey(nil, shard, fsm.EventKey(metas[i].EventTrimmed)), store.AppendKey(nil, shard, []byte{fsm.KindEvent + 1}))
+			store.AppendKey(nil, shard, keys.Event(metas[i].EventTrimmed)), store.AppendKey(nil, shard, []byte{keys.KindEvent + 1}))
 		if err != nil {
 			return err
 		}
@@ -116,8 +117,8 @@ func trimBelow(meta *storagev1.Meta, size, share uint64) uint64 {
 
 // housekeepShard removes a shard's expired rows in at most housekeepSteps entries, and reports whether more remain.
 func (hk *Housekeeper) housekeepShard(ctx context.Context, shard uint32, pause time.Duration) (due bool, err error) {
-	err = hk.Local.Snapshot(shard, func(r fsm.Reader) error {
-		due = fsm.ReadMeta(r).Quarantine == nil && fsm.HousekeepDue(r, hk.Local.Clock.Now(), hk.EventsMaxAge.Milliseconds())
+	err = hk.Local.Snapshot(shard, func(r rows.Reader) error {
+		due = rows.ReadMeta(r).Quarantine == nil && rows.HousekeepDue(r, hk.Local.Clock.Now(), hk.EventsMaxAge.Milliseconds())
 		return nil
 	})
 	if errors.Is(err, store.ErrReplaced) {

@@ -4,8 +4,8 @@ import (
 	"maps"
 	"sync"
 
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // KeyLimits knows which queues limit each fairness key, so that a create can warn about them without a read. Settings keeps it up to
@@ -38,7 +38,7 @@ func (k *KeyLimits) update(q *storagev1.QueueSettings) {
 	if k.queues == nil {
 		k.queues = map[string]keyLimit{}
 	}
-	k.queues[q.Name] = keyLimit{q.Version, q.UpdatedMs, query.LimitsKeysPerShard(q)}
+	k.queues[q.Name] = keyLimit{q.Version, q.UpdatedMs, reads.LimitsKeysPerShard(q)}
 }
 
 // prune drops the queues that have had no such limit since a time. They were kept only for their versions.

@@ -7,13 +7,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -69,7 +70,7 @@ func (lv *Levels) Run(ctx context.Context) error {
 // check raises the led shards whose wait is over. A node that leads nothing times the wait too, because it may become a leader at
 // any moment.
 func (lv *Levels) check(ctx context.Context, replicas replicaLevels) {
-	if replicas.allAt(fsm.MaxLevel) {
+	if replicas.allAt(bound.MaxLevel) {
 		return
 	}
 	stores, err := lv.Plane.Stores(ctx)
@@ -82,7 +83,7 @@ func (lv *Levels) check(ctx context.Context, replicas replicaLevels) {
 		}
 	}
 	// Leaders of version 0.5.0 do not raise their shards to the level that this node's requests assume, until their own wait is over.
-	lv.raise(ctx, replicas, fsm.BaseLevel)
+	lv.raise(ctx, replicas, bound.BaseLevel)
 	if common := control.CommonLevel(stores); common != lv.common {
 		lv.common, lv.since = common, time.Now()
 	}
@@ -150,7 +151,7 @@ func (rs replicaLevels) allAt(level uint32) bool {
 func (lv *Levels) replicas() (replicas replicaLevels) {
 	for _, s := range lv.Local.Host.Status() {
 		r := store.NewReader(lv.Local.Engine, s.Shard)
-		if meta := fsm.ReadMeta(r); r.Err() == nil {
+		if meta := rows.ReadMeta(r); r.Err() == nil {
 			replicas = append(replicas, replicaLevel{s.Shard, meta.GetLevel(), s.Established})
 		}
 	}

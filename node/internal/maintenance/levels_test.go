@@ -7,9 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // upgradedPlane has one store, which supports the newest level.
@@ -17,7 +17,7 @@ type upgradedPlane struct{ control.Plane }
 
 func (upgradedPlane) Stores(context.Context) ([]control.StoreRecord, error) {
 	var store control.StoreRecord
-	store.Level, store.State = fsm.MaxLevel, control.StoreUp
+	store.Level, store.State = bound.MaxLevel, control.StoreUp
 	return []control.StoreRecord{store}, nil
 }
 
@@ -38,7 +38,7 @@ func TestTheWaitForALevelDoesNotRestartWithANewLeader(t *testing.T) {
 		lv := &Levels{
 			Plane: upgradedPlane{}, Proposer: proposed, After: time.Hour, Logger: slog.New(slog.DiscardHandler),
 		}
-		replicas := replicaLevels{{shard: 1, level: fsm.MaxLevel - 1}}
+		replicas := replicaLevels{{shard: 1, level: bound.MaxLevel - 1}}
 		lv.check(t.Context(), replicas)
 		time.Sleep(time.Hour - time.Second)
 		replicas[0].led = true
@@ -55,8 +55,8 @@ func TestTheWaitForALevelDoesNotRestartWithANewLeader(t *testing.T) {
 func TestAShardBelowTheBaseLevelIsRaisedToItWithoutAWaitWhoeverLeadsIt(t *testing.T) {
 	proposed := &raiseRecorder{}
 	lv := &Levels{Plane: upgradedPlane{}, Proposer: proposed, After: time.Hour}
-	lv.check(t.Context(), replicaLevels{{shard: 1, level: fsm.BaseLevel}, {shard: 2, level: fsm.BaseLevel - 1}})
-	if cmds := proposed.cmds; len(cmds) != 1 || cmds[0].Shard != 2 || cmds[0].Command.RaiseLevel.Level != fsm.BaseLevel {
+	lv.check(t.Context(), replicaLevels{{shard: 1, level: bound.BaseLevel}, {shard: 2, level: bound.BaseLevel - 1}})
+	if cmds := proposed.cmds; len(cmds) != 1 || cmds[0].Shard != 2 || cmds[0].Command.RaiseLevel.Level != bound.BaseLevel {
 		t.Errorf("proposed %v", cmds)
 	}
 }

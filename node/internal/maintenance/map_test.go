@@ -6,13 +6,13 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // changingShards records the shards that receive commands, and publishes a new map at the first.
@@ -21,10 +21,10 @@ type changingShards struct {
 	reached []uint32
 }
 
-func (c *changingShards) Do(_ context.Context, id uint32, _ *storagev1.Command) (fsm.Result, error) {
+func (c *changingShards) Do(_ context.Context, id uint32, _ *storagev1.Command) (result.Result, error) {
 	c.live.Publish(shard.EvenMap(2, 7))
 	c.reached = append(c.reached, id)
-	return fsm.Result{Task: &storagev1.Task{Finished: true}}, nil
+	return result.Result{Task: &storagev1.Task{Finished: true}}, nil
 }
 
 func (c *changingShards) DoAll(ctx context.Context, cmds []shard.Command) []shard.Outcome {

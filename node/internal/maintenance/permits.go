@@ -7,11 +7,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // permitsTimeout limits one step of a permit exchange. Each step has its own timeout, because a shard without a leader uses all
@@ -86,7 +86,7 @@ func (p *Permits) Ask(ctx context.Context) *dispatch.Asking {
 // that failed.
 func (p *Permits) runExchange(ctx context.Context, exchange *dispatch.Asking) (err error) {
 	for messages := exchange.Next(); len(messages) > 0; messages = exchange.Next() {
-		cmds, results := make([]shard.Command, len(messages)), make([]fsm.Result, len(messages))
+		cmds, results := make([]shard.Command, len(messages)), make([]result.Result, len(messages))
 		for i, w := range messages {
 			cmds[i] = shard.Command{Shard: w.Shard, Command: w.Command}
 		}

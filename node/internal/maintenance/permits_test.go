@@ -8,16 +8,16 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
-
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // More limits than one command may be about are starved at once: all get their permits.
 func TestManyLimitsAreStarvedAtOnce(t *testing.T) {
-	const limits = 2*fsm.MaxBatch + 1
+	const limits = 2*bound.MaxBatch + 1
 	var wants []dispatch.Want
 	for i := range limits {
 		wants = append(wants, dispatch.Want{Shard: 1, Of: storagev1.LimitOf_LIMIT_OF_TENANT, Name: fmt.Sprint("t", i), Era: 1, Parts: true})
@@ -53,11 +53,11 @@ func TestAnUnreachableShardDoesNotBlockTheExchange(t *testing.T) {
 					outcomes[i].Err = ctx.Err()
 				case c.Command.AskPermits != nil:
 					told = told || len(c.Command.AskPermits.Items[0].Taken) == 1
-					outcomes[i].Result.Items = []fsm.Item{{Grants: &storagev1.Grants{Era: 1, Shards: []*storagev1.Grant{
+					outcomes[i].Result.Items = []result.Item{{Grants: &storagev1.Grants{Era: 1, Shards: []*storagev1.Grant{
 						{Shard: 1, Version: 1}, {Shard: 2, Version: 2},
 					}}}}
 				default:
-					outcomes[i].Result.Items = []fsm.Item{{Taken: &storagev1.PermitsTaken{Shard: 1, Version: 1}}}
+					outcomes[i].Result.Items = []result.Item{{Taken: &storagev1.PermitsTaken{Shard: 1, Version: 1}}}
 				}
 			}
 			return outcomes
@@ -74,20 +74,20 @@ func TestAnUnreachableShardDoesNotBlockTheExchange(t *testing.T) {
 }
 
 // permit answers as a shard that grants itself what it is asked for, once.
-func permit(c *storagev1.Command, taken map[string]bool) (r fsm.Result) {
-	if len(c.AskPermits.GetItems()) > fsm.MaxBatch || len(c.SetPermits.GetItems()) > fsm.MaxBatch {
-		return fsm.Result{Refusal: &fsm.Refusal{Field: "items", Message: "too many"}}
+func permit(c *storagev1.Command, taken map[string]bool) (r result.Result) {
+	if len(c.AskPermits.GetItems()) > bound.MaxBatch || len(c.SetPermits.GetItems()) > bound.MaxBatch {
+		return result.Result{Refusal: &result.Refusal{Field: "items", Message: "too many"}}
 	}
 	for _, item := range c.AskPermits.GetItems() {
 		grant := &storagev1.Grant{Shard: 1, Version: 1, Parts: 1}
 		if taken[item.Name] {
 			grant.Taken = 1
 		}
-		r.Items = append(r.Items, fsm.Item{Grants: &storagev1.Grants{Era: item.Era, Shards: []*storagev1.Grant{grant}}})
+		r.Items = append(r.Items, result.Item{Grants: &storagev1.Grants{Era: item.Era, Shards: []*storagev1.Grant{grant}}})
 	}
 	for _, item := range c.SetPermits.GetItems() {
 		taken[item.Name] = true
-		r.Items = append(r.Items, fsm.Item{Taken: &storagev1.PermitsTaken{Shard: 1, Version: item.Version, Parts: item.Parts}})
+		r.Items = append(r.Items, result.Item{Taken: &storagev1.PermitsTaken{Shard: 1, Version: item.Version, Parts: item.Parts}})
 	}
 	return r
 }
@@ -116,7 +116,7 @@ func TestSparePermitsEndTheBackoff(t *testing.T) {
 				c.granted.Shard, c.granted.WantParts, c.granted.WantConcurrency = 1, c.asked.Parts, c.asked.Concurrency
 				asking := dispatch.NewAsking([]dispatch.Want{c.asked}, []uint32{1}, func(string, string) uint32 { return 1 })
 				asking.Next()
-				asking.Answered([]fsm.Result{{Items: []fsm.Item{{Grants: &storagev1.Grants{Shards: []*storagev1.Grant{c.granted}}}}}})
+				asking.Answered([]result.Result{{Items: []result.Item{{Grants: &storagev1.Grants{Shards: []*storagev1.Grant{c.granted}}}}}})
 				p := &Permits{wants: func() []dispatch.Want { return []dispatch.Want{c.then} }}
 				began, want := time.Now(), 8*dispatch.AskingPace
 				err := p.backOff(t.Context(), asking, want)

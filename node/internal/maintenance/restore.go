@@ -7,19 +7,20 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // The shards hold copies of the slot map and of all settings. This file writes them back to a control plane that is behind the
 // shards: because its directory was lost or restored from an older backup, or because a rescued member had lagged.
 
 // shardViewer calls fn with the rows of a local replica.
-type shardViewer func(shard uint32, fn func(fsm.Reader) error) error
+type shardViewer func(shard uint32, fn func(rows.Reader) error) error
 
 // RestoreControlPlane rebuilds what the control plane of a single node lacks. It runs before the API is served, so that no
 // caller sees or changes the incomplete state.
@@ -120,22 +121,22 @@ func newAppliedSettings() *appliedSettings {
 	return &appliedSettings{newest: map[settingName]control.Setting{}}
 }
 
-func (a *appliedSettings) add(r fsm.Reader) {
+func (a *appliedSettings) add(r rows.Reader) {
 	keep := func(s control.Setting) {
 		if s.Version() > a.newest[nameOf(s)].Version() {
 			a.newest[nameOf(s)] = s
 		}
 	}
-	fsm.ScanQueues(r, func(q *storagev1.QueueSettings) { keep(control.Setting{Queue: q}) })
-	fsm.ScanTenants(r, func(t *storagev1.TenantSettings) { keep(control.Setting{Tenant: t}) })
-	fsm.ScanPauseRules(r, func(rule *storagev1.PauseRule) { keep(control.Setting{Rule: rule}) })
-	a.floor = max(a.floor, fsm.ReadMeta(r).GetSettingsFloor())
+	settings.ScanQueues(r, func(q *storagev1.QueueSettings) { keep(control.Setting{Queue: q}) })
+	settings.ScanTenants(r, func(t *storagev1.TenantSettings) { keep(control.Setting{Tenant: t}) })
+	settings.ScanPauseRules(r, func(rule *storagev1.PauseRule) { keep(control.Setting{Rule: rule}) })
+	a.floor = max(a.floor, rows.ReadMeta(r).GetSettingsFloor())
 }
 
 func readSettings(view shardViewer, shards []uint32) (*appliedSettings, error) {
 	applied := newAppliedSettings()
 	for _, shard := range shards {
-		err := view(shard, func(r fsm.Reader) error {
+		err := view(shard, func(r rows.Reader) error {
 			applied.add(r)
 			return nil
 		})

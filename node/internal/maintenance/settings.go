@@ -17,13 +17,15 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // settingsRetry is the delay before a failed update of the shards' settings is retried.
@@ -197,8 +199,8 @@ func (s *Settings) update(ctx context.Context, shardID uint32, all []control.Set
 	var cmds []shard.Command
 	var floor uint64
 	var belowFloor []control.Setting
-	err := s.view(shardID, func(r fsm.Reader) error {
-		floor = fsm.ReadMeta(r).GetSettingsFloor()
+	err := s.view(shardID, func(r rows.Reader) error {
+		floor = rows.ReadMeta(r).GetSettingsFloor()
 		for _, one := range all {
 			switch applied := versionIn(r, one); {
 			case !isMissing(one, applied, floor):
@@ -255,14 +257,14 @@ func (s *Settings) reissue(ctx context.Context, settings []control.Setting, floo
 }
 
 // versionIn returns the version of a setting that a shard has applied.
-func versionIn(r fsm.Reader, one control.Setting) uint64 {
+func versionIn(r rows.Reader, one control.Setting) uint64 {
 	switch one.Kind() {
 	case control.Queue:
-		return fsm.ReadQueue(r, one.Name()).GetVersion()
+		return settings.ReadQueue(r, one.Name()).GetVersion()
 	case control.Tenant:
-		return fsm.ReadTenant(r, one.Name()).GetVersion()
+		return settings.ReadTenant(r, one.Name()).GetVersion()
 	default:
-		return fsm.ReadPauseRule(r, one.Name()).GetVersion()
+		return settings.ReadPauseRule(r, one.Name()).GetVersion()
 	}
 }
 
@@ -341,8 +343,8 @@ func (s *Settings) get(ctx context.Context, kind control.SettingKind, name strin
 		return control.Setting{}, settingsError(err)
 	}
 	if !ok || one.Deleted() {
-		return control.Setting{}, &shard.Refused{Refusal: &fsm.Refusal{
-			Code: fsm.NotFound, Field: "name", Message: missing(kind, name),
+		return control.Setting{}, &shard.Refused{Refusal: &result.Refusal{
+			Code: result.NotFound, Field: "name", Message: missing(kind, name),
 		}}
 	}
 	return one, nil
@@ -368,16 +370,16 @@ func settingsError(err error) error {
 	var version *control.VersionError
 	switch {
 	case errors.As(err, &version) && version.Expected == 0:
-		return &shard.Refused{Refusal: &fsm.Refusal{
-			Code: fsm.AlreadyExists, Field: "name", Version: version.Current,
+		return &shard.Refused{Refusal: &result.Refusal{
+			Code: result.AlreadyExists, Field: "name", Version: version.Current,
 			Message: fmt.Sprintf("%s %q exists at version %d", version.Kind, version.Name, version.Current),
 		}}
 	case errors.As(err, &version) && version.Current == 0:
-		return &shard.Refused{Refusal: &fsm.Refusal{
-			Code: fsm.NotFound, Field: "name", Message: fmt.Sprintf("%s %q does not exist", version.Kind, version.Name),
+		return &shard.Refused{Refusal: &result.Refusal{
+			Code: result.NotFound, Field: "name", Message: fmt.Sprintf("%s %q does not exist", version.Kind, version.Name),
 		}}
 	case errors.As(err, &version):
-		return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.Aborted, Version: version.Current, Message: err.Error()}}
+		return &shard.Refused{Refusal: &result.Refusal{Code: result.Aborted, Version: version.Current, Message: err.Error()}}
 	case errors.Is(err, control.ErrTooMany):
 		return &shard.Overloaded{Reason: err.Error(), RetryAfter: time.Minute}
 	case errors.Is(err, control.ErrUnavailable):

@@ -12,13 +12,12 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
-	"github.com/carillon-scheduler/carillon/store"
-
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // A change that somebody makes is brought to each shard by the node that leads it, and by no other.
@@ -30,7 +29,7 @@ func TestOnlyTheLeaderCopiesSettingsToAShard(t *testing.T) {
 		s := &Settings{
 			plane: plane, shards: shard.NewLiveMap(shard.EvenMap(1, 1, 2, 3)), logger: slog.New(slog.DiscardHandler), now: func() int64 { return 1 },
 			wake: loop.NewSignal(), led: map[uint32]bool{}, behind: map[uint32]bool{},
-			view: func(shard uint32, fn func(fsm.Reader) error) error { return fn(store.NewReader(engine, shard)) },
+			view: func(shard uint32, fn func(rows.Reader) error) error { return fn(store.NewReader(engine, shard)) },
 			doAll: func(_ context.Context, cmds []shard.Command) []shard.Outcome {
 				mu.Lock()
 				defer mu.Unlock()

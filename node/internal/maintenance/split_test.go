@@ -8,14 +8,14 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // splittingShards has the shards 1 and 2, and splits shard 1 into 3 and 4 once it has applied a number of commands. Each step of
@@ -43,12 +43,12 @@ func splitAfter(t *testing.T, commands int) *splittingShards {
 	return s
 }
 
-func (s *splittingShards) Do(_ context.Context, id uint32, cmd *storagev1.Command) (fsm.Result, error) {
+func (s *splittingShards) Do(_ context.Context, id uint32, cmd *storagev1.Command) (result.Result, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if id == 1 {
 		if s.untilSplit--; s.untilSplit < 0 {
-			return fsm.Result{}, s.split()
+			return result.Result{}, s.split()
 		}
 	}
 	s.applied = append(s.applied, shard.Command{Shard: id, Command: cmd})
@@ -56,7 +56,7 @@ func (s *splittingShards) Do(_ context.Context, id uint32, cmd *storagev1.Comman
 		s.left[id]--
 		s.done[id]++
 	}
-	return fsm.Result{Task: &storagev1.Task{DoneCount: s.done[id], Finished: s.left[id] == 0}, More: s.left[id] > 0}, nil
+	return result.Result{Task: &storagev1.Task{DoneCount: s.done[id], Finished: s.left[id] == 0}, More: s.left[id] > 0}, nil
 }
 
 // split returns the error of the parent's command. It fails if the parent is used again afterwards.

@@ -12,13 +12,15 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/cron/schedule"
+	"github.com/carillon-scheduler/carillon/fsm/quarantine"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/schedule"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -48,7 +50,7 @@ type Tasks struct {
 	// ended is called whenever the runner may have become idle.
 	ended    func()
 	shards   *shard.LiveMap
-	do       func(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error)
+	do       func(ctx context.Context, shard uint32, cmd *storagev1.Command) (result.Result, error)
 	open     func(shard uint32) ([]*storagev1.Task, error)
 	leads    func(shard uint32) bool
 	failures *Failures
@@ -78,9 +80,9 @@ type taskRun struct {
 // NewTasks returns a runner without tasks. It calls ended whenever it may have become idle.
 func NewTasks(local *hosted.Shards, proposer shard.Proposer, calendar *schedule.Calendar, ended func(), failures *Failures) *Tasks {
 	unfinished := func(shard uint32) (list []*storagev1.Task, err error) {
-		err = local.Snapshot(shard, func(r fsm.Reader) error {
-			meta := fsm.ReadMeta(r) // a shard in quarantine is searched again when it is released
-			list = slices.DeleteFunc(fsm.Tasks(r), func(t *storagev1.Task) bool { return t.Finished || !fsm.MayRunTask(meta, t.Kind) })
+		err = local.Snapshot(shard, func(r rows.Reader) error {
+			meta := rows.ReadMeta(r) // a shard in quarantine is searched again when it is released
+			list = slices.DeleteFunc(rows.Tasks(r), func(t *storagev1.Task) bool { return t.Finished || !quarantine.MayRunTask(meta, t.Kind) })
 			return nil
 		})
 		return list, err
@@ -301,7 +303,7 @@ func (parts shardTasks) progress(id string) backend.TaskProgress {
 		sum.Done += latest.GetDoneCount()
 		sum.Seen += latest.GetSeenCount()
 		sum.Refused += latest.GetRefusedCount()
-		sum.Notes = fsm.AddRequeueNotes(sum.Notes, latest.GetNotes().GetNotes()...)
+		sum.Notes = rows.AddNotes(sum.Notes, latest.GetNotes().GetNotes()...)
 	}
 	return sum
 }

@@ -7,10 +7,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 func TestProgressIncludesUnfinishedShards(t *testing.T) {
@@ -19,16 +19,16 @@ func TestProgressIncludesUnfinishedShards(t *testing.T) {
 		stepped := false
 		tasks := &Tasks{
 			shards: shard.NewLiveMap(shard.EvenMap(1, 1, 2, 3)), ended: func() {}, wake: loop.NewSignal(), queued: map[taskRef]*taskRun{},
-			do: func(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error) {
+			do: func(ctx context.Context, shard uint32, cmd *storagev1.Command) (result.Result, error) {
 				switch {
 				case cmd.StartTask != nil:
-					return fsm.Result{Task: &storagev1.Task{Finished: shard == 1, DoneCount: 1}}, nil
+					return result.Result{Task: &storagev1.Task{Finished: shard == 1, DoneCount: 1}}, nil
 				case shard == 2 && !stepped:
 					stepped = true
-					return fsm.Result{Task: &storagev1.Task{DoneCount: 10}, More: true}, nil
+					return result.Result{Task: &storagev1.Task{DoneCount: 10}, More: true}, nil
 				}
 				<-ctx.Done()
-				return fsm.Result{}, ctx.Err()
+				return result.Result{}, ctx.Err()
 			},
 		}
 		var running sync.WaitGroup

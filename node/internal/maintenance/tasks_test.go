@@ -6,10 +6,9 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 func purgeTask() *storagev1.StartTask {
@@ -20,11 +19,11 @@ func purgeTask() *storagev1.StartTask {
 func instantTasks(fail func(shard uint32) error) *Tasks {
 	return &Tasks{
 		shards: shard.NewLiveMap(shard.EvenMap(1, 1, 2, 3)),
-		do: func(ctx context.Context, shard uint32, _ *storagev1.Command) (fsm.Result, error) {
+		do: func(ctx context.Context, shard uint32, _ *storagev1.Command) (result.Result, error) {
 			if err := cmp.Or(ctx.Err(), fail(shard)); err != nil {
-				return fsm.Result{}, err
+				return result.Result{}, err
 			}
-			return fsm.Result{Task: &storagev1.Task{Finished: true, DoneCount: 10}}, nil
+			return result.Result{Task: &storagev1.Task{Finished: true, DoneCount: 10}}, nil
 		},
 	}
 }

@@ -7,12 +7,14 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // Tenants implements backend.TenantStore. It stores the settings of tenants through Settings, and deletes tenants together with
@@ -82,8 +84,8 @@ func (ts *Tenants) DeleteTenant(ctx context.Context, name string, expected uint6
 
 // tenantHasJobs reports whether any shard has a job of the tenant.
 func (ts *Tenants) tenantHasJobs(ctx context.Context, name string) (bool, error) {
-	read := shard.Reading(ts.Viewer, false, func(_ uint32, r fsm.Reader) (bool, error) {
-		jobs, _ := fsm.ListJobs(r, fsm.JobQuery{Where: &storagev1.Selection{Tenant: name}}, nil, 1, tenantScanRows)
+	read := shard.Reading(ts.Viewer, false, func(_ uint32, r rows.Reader) (bool, error) {
+		jobs, _ := query.ListJobs(r, query.JobQuery{Where: &storagev1.Selection{Tenant: name}}, nil, 1, tenantScanRows)
 		return len(jobs) > 0, nil
 	})
 	found, err := shard.WithMap(ts.Settings.shards, func(m *shard.Map) ([]bool, error) {
@@ -110,7 +112,7 @@ func (ts *Tenants) finishDeletion(ctx context.Context, name string, version uint
 	}
 	_, err = ts.Settings.put(ctx, control.Setting{Tenant: &storagev1.TenantSettings{Name: name, Deleted: true}}, current.Version())
 	var refused *shard.Refused
-	if errors.As(err, &refused) && (refused.Refusal.Code == fsm.Aborted || refused.Refusal.Code == fsm.NotFound) {
+	if errors.As(err, &refused) && (refused.Refusal.Code == result.Aborted || refused.Refusal.Code == result.NotFound) {
 		return progress, nil // another caller has just finished it, and the current settings may be those of a new tenant
 	}
 	return progress, lagIsUnavailable(err)

@@ -6,11 +6,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/quarantine"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 const (
@@ -67,7 +69,7 @@ func (ts *Tombstones) collect(ctx context.Context, shards []uint32, cutoffMS int
 	if all, err = ts.Settings.listAll(ctx); err != nil {
 		return err
 	}
-	if ready, err := ts.everyShard(ctx, shards, func(r fsm.Reader) bool { return hasAllUpTo(r, all, floor) }); err != nil || !ready {
+	if ready, err := ts.everyShard(ctx, shards, func(r rows.Reader) bool { return hasAllUpTo(r, all, floor) }); err != nil || !ready {
 		return err
 	}
 	for batch := range slices.Chunk(expired, settingsBatch) {
@@ -90,21 +92,21 @@ func expiredTombstones(all []control.Setting, cutoffMS int64) (expired []control
 	return expired, floor
 }
 
-func (ts *Tombstones) everyShard(ctx context.Context, shards []uint32, match func(fsm.Reader) bool) (bool, error) {
-	read := shard.Reading(ts.Viewer, false, func(_ uint32, r fsm.Reader) (bool, error) { return match(r), nil })
+func (ts *Tombstones) everyShard(ctx context.Context, shards []uint32, match func(rows.Reader) bool) (bool, error) {
+	read := shard.Reading(ts.Viewer, false, func(_ uint32, r rows.Reader) (bool, error) { return match(r), nil })
 	matches, err := shard.Gather(ctx, shards, shard.Concurrency, read)
 	return !slices.Contains(matches, false), err
 }
 
 // mayForget reports whether a shard can remove tombstones now. A restore can leave a task that needs its tenant's tombstone.
-func mayForget(r fsm.Reader) bool {
-	return !fsm.InQuarantine(r) && !slices.ContainsFunc(fsm.Tasks(r), func(t *storagev1.Task) bool {
-		return t.Kind == storagev1.TaskKind_TASK_KIND_DELETE_TENANT && !t.Finished && fsm.ReadTenant(r, t.Filter.GetTenant()).GetDeleted()
+func mayForget(r rows.Reader) bool {
+	return !quarantine.Active(r) && !slices.ContainsFunc(rows.Tasks(r), func(t *storagev1.Task) bool {
+		return t.Kind == storagev1.TaskKind_TASK_KIND_DELETE_TENANT && !t.Finished && settings.ReadTenant(r, t.Filter.GetTenant()).GetDeleted()
 	})
 }
 
 // hasAllUpTo reports whether a shard has applied every setting whose version is at most floor.
-func hasAllUpTo(r fsm.Reader, all []control.Setting, floor uint64) bool {
+func hasAllUpTo(r rows.Reader, all []control.Setting, floor uint64) bool {
 	applied := newAppliedSettings()
 	applied.add(r)
 	return !slices.ContainsFunc(all, func(one control.Setting) bool {

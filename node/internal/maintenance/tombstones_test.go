@@ -4,16 +4,18 @@ import (
 	"context"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
 type engineViewer struct{ engine store.Engine }
 
-func (v engineViewer) View(_ context.Context, id uint32, _ bool, fn func(fsm.Reader) error) error {
+func (v engineViewer) View(_ context.Context, id uint32, _ bool, fn func(rows.Reader) error) error {
 	return fn(store.NewReader(v.engine, id))
 }
 
@@ -45,13 +47,13 @@ func TestATombstoneStaysUntilEveryShardIsReady(t *testing.T) {
 	tombstone, live := &storagev1.QueueSettings{Name: "q", Version: 2, Deleted: true}, &storagev1.QueueSettings{Name: "live", Version: 1}
 	must(plane.PutSetting(ctx, control.Setting{Queue: &storagev1.QueueSettings{Name: "q"}}, 0))
 	must(plane.PutSetting(ctx, control.Setting{Queue: tombstone}, 1))
-	set(fsm.QueueKey("q"), tombstone)
+	set(keys.Queue("q"), tombstone)
 
-	set(fsm.MetaKey(), &storagev1.Meta{Level: fsm.BaseLevel, Quarantine: &storagev1.Quarantine{RestoredMs: 1}})
+	set(keys.Meta(), &storagev1.Meta{Level: bound.BaseLevel, Quarantine: &storagev1.Quarantine{RestoredMs: 1}})
 	expectKept("in quarantine", true)
-	set(fsm.MetaKey(), &storagev1.Meta{Level: fsm.BaseLevel})
+	set(keys.Meta(), &storagev1.Meta{Level: bound.BaseLevel})
 	must(plane.PutSetting(ctx, control.Setting{Queue: live}, 0))
 	expectKept("while the shard lacks a live setting", true)
-	set(fsm.QueueKey("live"), live)
+	set(keys.Queue("live"), live)
 	expectKept("once it has caught up", false)
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // CheckEncryption refuses a new node without a key whose running peers have one. The start gate repeats the check for peers that start

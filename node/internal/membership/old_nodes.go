@@ -7,14 +7,14 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
 
-// A leader raises its shard to fsm.BaseLevel at once, so it must not run beside a node from before version 0.5.0. Such a node tells its
+// A leader raises its shard to bound.BaseLevel at once, so it must not run beside a node from before version 0.5.0. Such a node tells its
 // level only to the control plane, where the record remains after it has stopped. It is therefore kept apart in several ways:
 //
 //   - A starting node refuses to go on if an old one responds to its probes. It has not written to its store by then.
@@ -40,7 +40,7 @@ func refuseOldNode(res *clusterv1.ProbeResponse) error {
 // refuseOldCaller probes the node that has called from addr, unless its store is registered with a supported release. A caller that does
 // not respond is accepted. The probe has no address, so it causes no further one.
 func (dg *DiskGuard) refuseOldCaller(ctx context.Context, store, addr string) error {
-	if addr == "" || dg.peers.Level(store) >= fsm.BaseLevel {
+	if addr == "" || dg.peers.Level(store) >= bound.BaseLevel {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, callbackTimeout)

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
 
@@ -24,7 +24,7 @@ func TestOnlyReleasesWithoutARollingUpgradeAreRefused(t *testing.T) {
 		if (err != nil) != isOld {
 			t.Errorf("version %q: %v", version, err)
 		}
-		if err := refuseOldNode(&clusterv1.ProbeResponse{Version: version, Level: fsm.MaxLevel}); err != nil {
+		if err := refuseOldNode(&clusterv1.ProbeResponse{Version: version, Level: bound.MaxLevel}); err != nil {
 			t.Errorf("a current build that reports %q: %v", version, err)
 		}
 	}
@@ -32,7 +32,7 @@ func TestOnlyReleasesWithoutARollingUpgradeAreRefused(t *testing.T) {
 
 func TestOneOldPeerStopsAStart(t *testing.T) {
 	s := survey{own: []peerReport{
-		{res: &clusterv1.ProbeResponse{Name: "n2", Level: fsm.MaxLevel}}, {res: &clusterv1.ProbeResponse{Name: "n3", Version: "f588012"}},
+		{res: &clusterv1.ProbeResponse{Name: "n2", Level: bound.MaxLevel}}, {res: &clusterv1.ProbeResponse{Name: "n3", Version: "f588012"}},
 	}}
 	err := new(DiskGuard).checkSurvey(s)
 	if err == nil || !strings.Contains(err.Error(), "node n3") || !strings.Contains(err.Error(), stopAllNodes) {
@@ -55,9 +55,9 @@ func (p changingPlane) Stores(context.Context) ([]control.StoreRecord, error) {
 }
 
 func TestAStartWaitsUntilAnOldNodeHasStoppedOrIsUpgraded(t *testing.T) {
-	old := control.StoreRecord{Name: "n3", NodeID: 3, Level: fsm.BaseLevel - 1, Live: true}
+	old := control.StoreRecord{Name: "n3", NodeID: 3, Level: bound.BaseLevel - 1, Live: true}
 	stopped, upgraded := old, old
-	stopped.Live, upgraded.Level = false, fsm.BaseLevel
+	stopped.Live, upgraded.Level = false, bound.BaseLevel
 	for _, after := range []control.StoreRecord{stopped, upgraded} {
 		synctest.Test(t, func(t *testing.T) {
 			var reason string

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 )
 

@@ -6,16 +6,16 @@ import (
 	"log/slog"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/internal/consumers"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/eventlog"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -101,7 +101,7 @@ func TestRegistrationIsCompletedAfterAStopBetweenItsSteps(t *testing.T) {
 					t.Fatalf("after %v, the store has %+v, %v", want, m.cfg.Unregistered, err)
 				}
 			}
-			if meta := fsm.ReadMeta(store.NewReader(engine, 1)); meta.History != planHistory || meta.Fencing <= planHistory {
+			if meta := rows.ReadMeta(store.NewReader(engine, 1)); meta.History != planHistory || meta.Fencing <= planHistory {
 				t.Errorf("the shard has not adopted the history: %v", meta)
 			}
 			if got, err := records.Consumer(t.Context(), "billing"); err != nil || got.Cursor != cursor(0) {

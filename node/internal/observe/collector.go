@@ -6,15 +6,17 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
 	"github.com/carillon-scheduler/carillon/node/internal/admission"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -107,7 +109,7 @@ func (c *Collector) collectMeta(out chan<- prometheus.Metric) {
 	defer snapshot.Close()
 	metas := countedMetas(c.Local.Map.Current(), func(id uint32) *storagev1.Meta {
 		r := store.NewReader(snapshot, id)
-		meta := fsm.ReadMeta(r)
+		meta := rows.ReadMeta(r)
 		err = cmp.Or(err, r.Err())
 		return meta
 	})
@@ -124,7 +126,7 @@ func (c *Collector) collectMeta(out chan<- prometheus.Metric) {
 		}
 		stored.AddGrowth(fsm.Totals{}, fsm.TotalsOf(meta))
 	}
-	level := uint32(fsm.MaxLevel)
+	level := uint32(bound.MaxLevel)
 	for _, s := range replicas {
 		if meta, ok := metas[s.Shard]; ok {
 			level = min(level, meta.GetLevel())

@@ -8,9 +8,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // demandTimeout limits how long an unavailable shard can delay a scrape.
@@ -40,7 +40,7 @@ func (c *DemandCollector) Collect(out chan<- prometheus.Metric) {
 func (c *DemandCollector) collectQueues(out chan<- prometheus.Metric) (isComplete bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), demandTimeout)
 	defer cancel()
-	counted, err := query.CountDemand(ctx, c.Cluster, "", c.Local.Clock.Now())
+	counted, err := reads.CountDemand(ctx, c.Cluster, "", c.Local.Clock.Now())
 	if err != nil {
 		return false
 	}

@@ -5,14 +5,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/carillon-scheduler/carillon/node/internal/diskspace"
-	"github.com/carillon-scheduler/carillon/node/internal/diskstall"
+	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 )
 
 // DiskCollector reports the last sample of the data directory's file system. It is safe for concurrent use.
 type DiskCollector struct {
-	Watcher *diskspace.Watcher
-	Stalls  *diskstall.Detector
+	Watcher *datadir.SpaceWatcher
+	Stalls  *datadir.StallDetector
 }
 
 // Describe sends nothing, which makes this an unchecked collector. A file system of unknown size has no series about space.

@@ -4,6 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/series"
 )
 
 var (
@@ -33,7 +34,7 @@ func collectEvents(out chan<- prometheus.Metric, t fsm.Totals) {
 	out <- prometheus.MustNewConstMetric(descDead, prometheus.CounterValue, float64(t.DeadPoisoned), "poisoned")
 	out <- prometheus.MustNewConstMetric(descDead, prometheus.CounterValue, float64(t.DeadRestored), "restored")
 	out <- prometheus.MustNewConstMetric(descSkipped, prometheus.CounterValue, float64(t.SkippedRestored), "skipped_restored")
-	for i, why := range fsm.Whys {
+	for i, why := range series.Whys {
 		out <- prometheus.MustNewConstMetric(descSkipped, prometheus.CounterValue, float64(t.Skipped[i]), why)
 	}
 }

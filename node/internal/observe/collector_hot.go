@@ -3,9 +3,9 @@ package observe
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 const (

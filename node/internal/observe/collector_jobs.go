@@ -5,7 +5,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/store"
@@ -20,7 +21,7 @@ const (
 
 var (
 	descLastSuccess = jobDesc("carillon_job_last_success_timestamp_seconds",
-		"When a monitored job last succeeded, in Unix time. 0 if it has not succeeded since it got the label "+fsm.MonitorLabel+".")
+		"When a monitored job last succeeded, in Unix time. 0 if it has not succeeded since it got the label "+rows.MonitorLabel+".")
 	descSuccessInterval = jobDesc("carillon_job_success_interval_seconds", "Longest acceptable time between successes of a monitored job.")
 	descSuccessDeadline = jobDesc("carillon_job_success_deadline_timestamp_seconds",
 		"When a monitored job must have succeeded next, in Unix time.")
@@ -31,7 +32,7 @@ func jobDesc(name, help string) *prometheus.Desc {
 	return prometheus.NewDesc(name, help, []string{"tenant", "queue", "job_id"}, nil)
 }
 
-// JobCollector is the Prometheus collector for the recurring jobs that have fsm.MonitorLabel. It reads the shards led here at each
+// JobCollector is the Prometheus collector for the recurring jobs that have rows.MonitorLabel. It reads the shards led here at each
 // scrape, so its values survive restarts and leader changes. It is safe for concurrent use.
 type JobCollector struct{ Local *hosted.Shards }
 
@@ -40,16 +41,16 @@ func (*JobCollector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect sends the current values.
 func (c *JobCollector) Collect(out chan<- prometheus.Metric) {
-	var jobs []fsm.MonitoredJob
+	var jobs []query.MonitoredJob
 	for _, s := range c.Local.Host.Status() {
 		if s.Leader && s.Established {
-			jobs = append(jobs, fsm.MonitoredJobs(store.NewReader(c.Local.Engine, s.Shard), maxJobsRead-len(jobs))...)
+			jobs = append(jobs, query.MonitoredJobs(store.NewReader(c.Local.Engine, s.Shard), maxJobsRead-len(jobs))...)
 		}
 	}
 	collectJobs(out, jobs)
 }
 
-func collectJobs(out chan<- prometheus.Metric, jobs []fsm.MonitoredJob) {
+func collectJobs(out chan<- prometheus.Metric, jobs []query.MonitoredJob) {
 	sent := 0
 	for _, job := range jobs {
 		interval, err := userinput.ParseDuration(job.Interval)

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 func TestTotalsCountEitherASplitShardOrItsChildren(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
 
@@ -61,7 +61,7 @@ func (m *Metrics) Hooks() replica.Hooks {
 }
 
 // Applied records the attempts that a log entry started and ended.
-func (m *Metrics) Applied(effects *fsm.Effects) {
+func (m *Metrics) Applied(effects *result.Effects) {
 	for _, ms := range effects.LatenessMS {
 		m.lateness.Observe(float64(ms) / 1000)
 	}

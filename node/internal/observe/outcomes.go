@@ -9,7 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -105,7 +105,7 @@ func newOutcomes() *outcomes {
 }
 
 // record counts the activities of a log entry.
-func (o *outcomes) record(now time.Time, activities []fsm.Activity) {
+func (o *outcomes) record(now time.Time, activities []result.Activity) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var s *outcomeSeries
@@ -116,15 +116,15 @@ func (o *outcomes) record(now time.Time, activities []fsm.Activity) {
 			s.lastActive = now
 		}
 		switch a.Kind {
-		case fsm.FirstAttemptStarted:
+		case result.FirstAttemptStarted:
 			s.started++
 			s.lateness.observe(latenessBounds[:], a.MS)
-		case fsm.OtherAttemptStarted:
+		case result.OtherAttemptStarted:
 			s.started++
-		case fsm.AttemptEnded:
+		case result.AttemptEnded:
 			s.ended[outcomeIndex(a.Outcome)]++
 			s.run.observe(runBounds[:], a.MS)
-		case fsm.DeadLettered:
+		case result.DeadLettered:
 			s.dead++
 		}
 	}

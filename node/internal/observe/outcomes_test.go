@@ -8,7 +8,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 )
 
 // gatherValues returns the counters and gauges of a metric by their label values, which are ordered by the labels' names.
@@ -39,7 +40,7 @@ func gatherValues(t *testing.T, collect func(chan<- prometheus.Metric), name str
 func TestQueuesBeyondTheLimitShareASeriesUntilAnotherIsIdle(t *testing.T) {
 	o, now := newOutcomes(), time.Unix(1_800_000_000, 0)
 	start := func(after time.Duration, queue string) {
-		o.record(now.Add(after), []fsm.Activity{{Tenant: "acme", Queue: queue, Kind: fsm.FirstAttemptStarted}})
+		o.record(now.Add(after), []result.Activity{{Tenant: "acme", Queue: queue, Kind: result.FirstAttemptStarted}})
 	}
 	expect := func(when string, series int, want map[string]float64) {
 		t.Helper()
@@ -68,9 +69,9 @@ func TestQueuesBeyondTheLimitShareASeriesUntilAnotherIsIdle(t *testing.T) {
 
 func TestMonitoredJobsBeyondTheLimitAreCounted(t *testing.T) {
 	for _, n := range []int{1000, 1001} {
-		var jobs []fsm.MonitoredJob
+		var jobs []query.MonitoredJob
 		for i := range n {
-			jobs = append(jobs, fsm.MonitoredJob{Tenant: "acme", Queue: "q", JobID: fmt.Sprint(i), Interval: "1d"})
+			jobs = append(jobs, query.MonitoredJob{Tenant: "acme", Queue: "q", JobID: fmt.Sprint(i), Interval: "1d"})
 		}
 		collect := func(out chan<- prometheus.Metric) { collectJobs(out, jobs) }
 		series := len(gatherValues(t, collect, "carillon_job_last_success_timestamp_seconds"))

@@ -3,8 +3,8 @@ package observe
 import (
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -18,7 +18,7 @@ func (mo *Monitor) watchSequences() {
 			continue
 		}
 		r := store.NewReader(mo.Local.Engine, s.Shard)
-		if err := shard.CatchCorrupt(func() { stalled += fsm.ReadMeta(r).GetStalledSequences() }); err != nil || r.Err() != nil {
+		if err := shard.CatchCorrupt(func() { stalled += rows.ReadMeta(r).GetStalledSequences() }); err != nil || r.Err() != nil {
 			return // a partial count must not clear the alarm
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/internal/api/taskname"
-	"github.com/carillon-scheduler/carillon/internal/shard/taskfigures"
+	"github.com/carillon-scheduler/carillon/shard/taskfigures"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/api/taskname"
-	"github.com/carillon-scheduler/carillon/internal/shard/taskfigures"
+	"github.com/carillon-scheduler/carillon/shard/taskfigures"
 )
 
 func oneRun(tenant, name string, kind taskname.Kind) []*taskfigures.Cell {

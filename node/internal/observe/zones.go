@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 )
 

@@ -6,9 +6,9 @@ import (
 	"math"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/eventlog"
 )
 
 // Carry returns what a consumer's checkpoint becomes after a recovery, and whether events that it had not read are lost.

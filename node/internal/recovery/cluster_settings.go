@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/internal/backup"
-	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/backup/archive"
+	"github.com/carillon-scheduler/carillon/control"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -16,7 +16,7 @@ const (
 	// archivingRecord says where the cluster is meant to archive. Unlike control.ArchiveRecord, it grants no right to continue an archive.
 	archivingRecord = "archiving"
 	// encryptionRecord is written at every start. Only the records of versions before 0.4.0 lack it.
-	encryptionRecord = backup.EncryptionRecord
+	encryptionRecord = archive.EncryptionRecord
 )
 
 type archiving struct {
@@ -82,11 +82,11 @@ func get[T any](ctx context.Context, p control.RecordReader, key string) (value 
 
 // NoteEncryption records whether a node's data directory is encrypted.
 func NoteEncryption(ctx context.Context, p control.RecordPlane, isEncrypted bool) error {
-	return update(ctx, p, encryptionRecord, func(e *backup.Encryption) { e.AtRest = e.AtRest || isEncrypted })
+	return update(ctx, p, encryptionRecord, func(e *archive.ClusterEncryption) { e.AtRest = e.AtRest || isEncrypted })
 }
 
 func (c *Records) addEncryption(_ string, value []byte) error {
-	var e backup.Encryption
+	var e archive.ClusterEncryption
 	err := json.Unmarshal(value, &e)
 	c.Cluster.AreKnown, c.Cluster.Encrypted = true, e.AtRest
 	return err

@@ -3,7 +3,7 @@ package recovery
 import (
 	"context"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/control"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

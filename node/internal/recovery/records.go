@@ -8,12 +8,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/split"
 	"github.com/carillon-scheduler/carillon/node/internal/consumers"
 	"github.com/carillon-scheduler/carillon/node/internal/identity"
+	"github.com/carillon-scheduler/carillon/node/split"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -126,13 +126,13 @@ func (c *Records) addSetting(of control.SettingKind, name string, value []byte) 
 	var key []byte
 	switch of {
 	case control.Queue:
-		s.Queue, key = &storagev1.QueueSettings{}, fsm.QueueKey(name)
+		s.Queue, key = &storagev1.QueueSettings{}, keys.Queue(name)
 		err = s.Queue.UnmarshalVT(value)
 	case control.Tenant:
-		s.Tenant, key = &storagev1.TenantSettings{}, fsm.TenantKey(name)
+		s.Tenant, key = &storagev1.TenantSettings{}, keys.Tenant(name)
 		err = s.Tenant.UnmarshalVT(value)
 	case control.PauseRule:
-		s.Rule, key = &storagev1.PauseRule{}, fsm.PauseRuleKey(name)
+		s.Rule, key = &storagev1.PauseRule{}, keys.PauseRule(name)
 		err = s.Rule.UnmarshalVT(value)
 	}
 	c.Settings[string(key)], c.decoded[of] = value, append(c.decoded[of], s)

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"

@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"log/slog"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/control"
 )
 
 // restoredRegionsRecord holds a backup's regions until the restored node starts with peers. Only then is its region known, and a home

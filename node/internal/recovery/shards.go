@@ -11,19 +11,22 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/node/split"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
 // Amend applies the rest of the log of a group's only voter, lets amend change the rows, and returns the resulting meta row.
-func Amend(engine store.Engine, id uint32, amend func(fsm.State) error) (meta *storagev1.Meta, err error) {
+func Amend(engine store.Engine, id uint32, amend func(rows.State) error) (meta *storagev1.Meta, err error) {
 	var refused error
-	err = replica.ApplyAndAmend(engine, id, func(rows fsm.State) {
-		refused = amend(rows)
-		meta = fsm.ReadMeta(rows)
+	err = replica.ApplyAndAmend(engine, id, func(stored rows.State) {
+		refused = amend(stored)
+		meta = rows.ReadMeta(stored)
 	})
 	if err == nil && refused != nil {
 		err = fmt.Errorf("shard %d: %w", id, refused)
@@ -32,12 +35,12 @@ func Amend(engine store.Engine, id uint32, amend func(fsm.State) error) (meta *s
 }
 
 // EditMeta changes a shard's meta row.
-func EditMeta(rows fsm.State, edit func(*storagev1.Meta)) error {
-	meta := fsm.ReadMeta(rows)
+func EditMeta(stored rows.State, edit func(*storagev1.Meta)) error {
+	meta := rows.ReadMeta(stored)
 	edit(meta)
 	row, err := meta.MarshalVT()
 	if err == nil {
-		rows.Set(fsm.MetaKey(), row)
+		stored.Set(keys.Meta(), row)
 	}
 	return err
 }
@@ -45,7 +48,7 @@ func EditMeta(rows fsm.State, edit func(*storagev1.Meta)) error {
 // AdoptHistory gives a shard the history that the consumers' checkpoints name. Its fencing numbers continue from now, because the lost
 // replicas, or another restore of the same data, may have issued some in the meantime.
 func AdoptHistory(engine store.Engine, id uint32, history uint64) (*storagev1.Meta, error) {
-	return Amend(engine, id, func(rows fsm.State) error {
+	return Amend(engine, id, func(rows rows.State) error {
 		fsm.BeginHistory(rows, max(history, uint64(time.Now().UnixMicro())))
 		return EditMeta(rows, func(meta *storagev1.Meta) { meta.History = history })
 	})
@@ -59,11 +62,11 @@ func Divide(engine store.Engine, m *shard.Map, id uint32) (sealed *storagev1.Spl
 		return nil, err
 	}
 	known, isRetired := m.SplitOf(id)
-	_, err = Amend(engine, id, func(rows fsm.State) error {
-		if isRetired && fsm.SealOf(rows) == nil {
-			sealAt(rows, known, state.LogEnd())
+	_, err = Amend(engine, id, func(stored rows.State) error {
+		if isRetired && rows.SealOf(stored) == nil {
+			sealAt(stored, known, state.LogEnd())
 		}
-		if sealed = fsm.SealOf(rows); sealed == nil && isRetired {
+		if sealed = rows.SealOf(stored); sealed == nil && isRetired {
 			return errors.New("its rows contradict the slot map")
 		}
 		return nil
@@ -76,7 +79,7 @@ func Divide(engine store.Engine, m *shard.Map, id uint32) (sealed *storagev1.Spl
 
 // sealAt seals a parent whose log ends at index, before the seal that only the lost disks had. A replica that was dropped before the
 // split may also lack the commands that made the split possible.
-func sealAt(rows fsm.State, s shard.Split, index uint64) {
+func sealAt(rows rows.State, s shard.Split, index uint64) {
 	machine := fsm.Open(s.Parent, rows)
 	apply := func(cmd *storagev1.Command) {
 		machine.Apply(rows, index, &storagev1.Entry{Term: max(machine.Meta().LeaderTerm, 1), Commands: []*storagev1.Command{cmd}})
@@ -84,7 +87,7 @@ func sealAt(rows fsm.State, s shard.Split, index uint64) {
 	if machine.Meta().LeaderTerm == 0 {
 		apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1}})
 	}
-	apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.BaseLevel}})
+	apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: bound.BaseLevel}})
 	if running := machine.Meta().Split; running != nil && running.Heir < s.Heir {
 		apply(&storagev1.Command{CancelSplit: &storagev1.CancelSplit{Split: running}})
 	}
@@ -124,5 +127,5 @@ func Recreate(engine store.Engine, m *shard.Map, id uint32, replicaID uint64, la
 	if err != nil {
 		return err
 	}
-	return replica.BeginAnew(engine, id, replicaID, func(b store.Batch) { b.Set(store.AppendKey(nil, id, fsm.MetaKey()), row) })
+	return replica.BeginAnew(engine, id, replicaID, func(b store.Batch) { b.Set(store.AppendKey(nil, id, keys.Meta()), row) })
 }

@@ -8,11 +8,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/text/shellword"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // rowActions describes each action on rows.
@@ -93,8 +93,8 @@ func (e *examination) scheduleLosses() (losses []*storagev1.Loss) {
 		return nil
 	}
 	for _, v := range e.agreeing[0].Violations {
-		if v.Rule == fsm.RuleSchedule {
-			losses = append(losses, fsm.ScheduleLoss(v))
+		if v.Rule == check.RuleSchedule {
+			losses = append(losses, check.ScheduleLoss(v))
 		}
 	}
 	return losses
@@ -106,8 +106,8 @@ func (e *examination) misplacedJobs() (losses []*carillonv1.DataLoss) {
 		return nil
 	}
 	for _, v := range e.agreeing[0].Violations {
-		if v.Rule == fsm.RuleSlot {
-			loss := fsm.ScheduleLoss(v)
+		if v.Rule == check.RuleSlot {
+			loss := check.ScheduleLoss(v)
 			loss.Remedy = storagev1.Remedy_REMEDY_RESTORE_BACKUP
 			losses = append(losses, describeLoss(e.report.Shard, loss))
 		}
@@ -118,7 +118,7 @@ func (e *examination) misplacedJobs() (losses []*carillonv1.DataLoss) {
 func describeLoss(shard uint32, loss *storagev1.Loss) *carillonv1.DataLoss {
 	row := hex.EncodeToString(loss.Row.GetKey())
 	names := strings.NewReplacer(
-		"TENANT", shellword.Quote(loss.Tenant), "JOB", shellword.Argument(loss.JobId), "EXECUTION", shellword.Argument(loss.ExecutionId),
+		"TENANT", usertext.ShellQuote(loss.Tenant), "JOB", usertext.ShellArgument(loss.JobId), "EXECUTION", usertext.ShellArgument(loss.ExecutionId),
 		"SHARD", fmt.Sprint(shard), "ROW", row)
 	return &carillonv1.DataLoss{
 		Tenant: loss.Tenant, JobId: loss.JobId, ExecutionId: loss.ExecutionId, Row: row, Problem: loss.Problem,

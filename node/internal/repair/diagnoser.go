@@ -9,7 +9,8 @@ import (
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/peerrpc"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
@@ -26,7 +27,7 @@ const (
 	cancelCheckRows = 1000
 )
 
-// Diagnoser runs fsm.Diagnose on the node that has the replica, because it reads every row.
+// Diagnoser runs check.Diagnose on the node that has the replica, because it reads every row.
 type Diagnoser struct {
 	local *hosted.Shards
 	addr  func(store string) (string, bool)
@@ -98,7 +99,7 @@ func (d *Diagnoser) diagnoseLocal(ctx context.Context, shard uint32) (_ *storage
 	}
 	defer func() { err = errors.Join(err, snapshot.Close()) }()
 	rows := store.NewReader(snapshot, shard)
-	diagnosis := fsm.Diagnose(&cancellableReader{Reader: rows, ctx: ctx})
+	diagnosis := check.Diagnose(&cancellableReader{Reader: rows, ctx: ctx})
 	if err := errors.Join(rows.Err(), ctx.Err()); err != nil {
 		return nil, err
 	}
@@ -107,7 +108,7 @@ func (d *Diagnoser) diagnoseLocal(ctx context.Context, shard uint32) (_ *storage
 
 // cancellableReader ends its scans once its context has ended.
 type cancellableReader struct {
-	fsm.Reader
+	rows.Reader
 	ctx  context.Context
 	rows int
 }

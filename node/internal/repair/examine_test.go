@@ -6,11 +6,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/check"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // threeNodes is a placement of shard 1 on n1, n2 and n3.
@@ -152,7 +153,7 @@ func TestARebuildIsHealthyOnlyOnceTheNewReplicaHasBeenVerified(t *testing.T) {
 
 func TestAJobInTheWrongShardIsListedForAPerson(t *testing.T) {
 	report := reportOf(backend.VerifyWrong, verified("n1", 1, 1), verified("n2", 1, 1), verified("n3", 1, 1))
-	report.Replicas[0].Violations = []fsm.Violation{{Rule: fsm.RuleSlot, Key: fsm.JobKey("t", "stray")}}
+	report.Replicas[0].Violations = []check.Violation{{Rule: check.RuleSlot, Key: keys.Job("t", "stray")}}
 	if plan := judge(threeNodes(), report).plan(); len(plan.Losses) != 1 || plan.Losses[0].JobId != "stray" || !plan.NeedsDecision {
 		t.Errorf("plan: %v", plan)
 	}

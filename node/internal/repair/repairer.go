@@ -18,13 +18,14 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 const (
@@ -111,8 +112,8 @@ func (r *run) examineSettled(ctx context.Context) (*examination, error) {
 			return nil, err
 		}
 		if len(found) > 1 {
-			return nil, &shard.Refused{Refusal: &fsm.Refusal{
-				Code: fsm.NotFound, Field: "shard", Message: fmt.Sprintf("shard %d has been split; plan the repair again", r.shard),
+			return nil, &shard.Refused{Refusal: &result.Refusal{
+				Code: result.NotFound, Field: "shard", Message: fmt.Sprintf("shard %d has been split; plan the repair again", r.shard),
 			}}
 		}
 		if !found[0].isUnsettled || !r.hasNewReplica || attempt == maxSettleAttempts {
@@ -257,7 +258,7 @@ func (r *run) proposeRows(ctx context.Context, rows []*storagev1.RepairRow) (pro
 			r.done(step)
 		}
 	}()
-	for chunk := range slices.Chunk(rows, fsm.MaxRepairRows) {
+	for chunk := range slices.Chunk(rows, bound.MaxRepairRows) {
 		res, err := r.propose(ctx, &storagev1.Repair{Rows: chunk})
 		if err != nil {
 			return false, err
@@ -275,7 +276,7 @@ func (r *run) proposeRows(ctx context.Context, rows []*storagev1.RepairRow) (pro
 // proposeRecount corrects counters, unless another repair has come first.
 func (r *run) proposeRecount(ctx context.Context, recount *storagev1.Recount) error {
 	res, err := r.propose(ctx, &storagev1.Repair{Recount: recount})
-	if res.Refusal != nil && res.Refusal.Code == fsm.Moved {
+	if res.Refusal != nil && res.Refusal.Code == result.Moved {
 		return nil
 	}
 	if err != nil {
@@ -287,7 +288,7 @@ func (r *run) proposeRecount(ctx context.Context, recount *storagev1.Recount) er
 	return nil
 }
 
-func (r *run) propose(ctx context.Context, repair *storagev1.Repair) (fsm.Result, error) {
+func (r *run) propose(ctx context.Context, repair *storagev1.Repair) (result.Result, error) {
 	res, err := r.Proposer.Do(ctx, r.shard, &storagev1.Command{Repair: repair})
 	if err == nil && res.Refusal != nil {
 		err = &shard.Refused{Refusal: res.Refusal}

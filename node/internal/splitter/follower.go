@@ -9,12 +9,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
+	"github.com/carillon-scheduler/carillon/node/split"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 const (

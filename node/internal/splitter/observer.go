@@ -5,11 +5,11 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
-	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/node/split"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // callTimeout limits a call to a shard or another node.
@@ -63,7 +63,7 @@ func (o *Observer) complete(ctx context.Context, c *split.Cluster, parent uint32
 	}
 	queues, err := o.Plane.ListSettings(ctx, control.Queue)
 	for _, q := range queues {
-		if query.LimitsKeysPerShard(q.Queue) {
+		if reads.LimitsKeysPerShard(q.Queue) {
 			c.KeyLimited = append(c.KeyLimited, q.Name())
 		}
 	}

@@ -8,12 +8,13 @@ import (
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
-	"github.com/carillon-scheduler/carillon/node/internal/diskspace"
+	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/peerrpc"
+	"github.com/carillon-scheduler/carillon/node/split"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
 	"github.com/carillon-scheduler/carillon/store"
@@ -25,7 +26,7 @@ const maxMessageBytes = 1 << 20
 type Reporter struct {
 	Local *hosted.Shards
 	Peers *cluster.Peers
-	Disk  func() diskspace.Status
+	Disk  func() datadir.SpaceStatus
 	// Verification returns the result of a local check, and keeps a pending one running.
 	Verification func(context.Context, *clusterv1.VerificationRequest) (*clusterv1.VerificationResponse, error)
 }
@@ -83,8 +84,8 @@ func (r *Reporter) ReportSplit(ctx context.Context, req *clusterv1.ReportSplitRe
 
 // jobKinds are the kinds of rows that a split divides. The raft log, events, audit records and settings would be as large in a child.
 var jobKinds = []byte{
-	fsm.KindJob, fsm.KindBlob, fsm.KindTimer, fsm.KindReady, fsm.KindLeased, fsm.KindHeld, fsm.KindRetrying, fsm.KindDead, fsm.KindEnded,
-	fsm.KindIdempotency, fsm.KindPhase, fsm.KindAttemptLog, fsm.KindSequence, fsm.KindRun, fsm.KindStep, fsm.KindExtended,
+	keys.KindJob, keys.KindBlob, keys.KindTimer, keys.KindReady, keys.KindLeased, keys.KindHeld, keys.KindRetrying, keys.KindDead, keys.KindEnded,
+	keys.KindIdempotency, keys.KindPhase, keys.KindAttemptLog, keys.KindSequence, keys.KindRun, keys.KindStep, keys.KindExtended,
 }
 
 // measureJobs adds a shard's split.Size to its report.
@@ -96,8 +97,8 @@ func (r *Reporter) measureJobs(id uint32, report *split.Report) error {
 		}
 		report.JobBytes += size
 	}
-	return r.Local.Snapshot(id, func(rows fsm.Reader) error {
-		report.PendingJobs = split.PendingJobs(fsm.ReadMeta(rows))
+	return r.Local.Snapshot(id, func(reader rows.Reader) error {
+		report.PendingJobs = split.PendingJobs(rows.ReadMeta(reader))
 		return nil
 	})
 }

@@ -1,4 +1,4 @@
-// Package splitter runs shard splits on a node. Package internal/split makes the decisions and describes the protocol; this package
+// Package splitter runs shard splits on a node. Package node/split makes the decisions and describes the protocol; this package
 // connects it to the control plane, the shards and the other nodes.
 //
 // Every node has a [Service] for operators, a [Reporter] that describes its replicas, and a [Follower] that applies the outcome of
@@ -11,12 +11,12 @@ import (
 	"errors"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/node/split"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // Service implements backend.Splitter. It only writes records, so any node can serve it. All fields are required.
@@ -69,7 +69,7 @@ func readMetas(ctx context.Context, viewer shard.Viewer, ids []uint32) map[uint3
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	all := shard.All(ctx, ids, func(ctx context.Context, id uint32) (meta *storagev1.Meta) {
-		if viewer.View(ctx, id, false, func(r fsm.Reader) error { meta = fsm.ReadMeta(r); return nil }) != nil {
+		if viewer.View(ctx, id, false, func(r rows.Reader) error { meta = rows.ReadMeta(r); return nil }) != nil {
 			return nil
 		}
 		return meta

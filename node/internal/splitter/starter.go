@@ -7,12 +7,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/node/clock"
+	"github.com/carillon-scheduler/carillon/node/split"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // checkEvery is how often the shards are measured. After a change of either record, the pause starts at firstCheck and doubles,

@@ -17,29 +17,29 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // connectCodes maps the state machine's rejection codes to API codes. It is the only such table; package client has its
 // inverse.
-var connectCodes = map[fsm.Code]connect.Code{
-	fsm.InvalidArgument:    connect.CodeInvalidArgument,
-	fsm.NotFound:           connect.CodeNotFound,
-	fsm.AlreadyExists:      connect.CodeAlreadyExists,
-	fsm.Aborted:            connect.CodeAborted,
-	fsm.FailedPrecondition: connect.CodeFailedPrecondition,
-	fsm.ResourceExhausted:  connect.CodeResourceExhausted,
+var connectCodes = map[result.Code]connect.Code{
+	result.InvalidArgument:    connect.CodeInvalidArgument,
+	result.NotFound:           connect.CodeNotFound,
+	result.AlreadyExists:      connect.CodeAlreadyExists,
+	result.Aborted:            connect.CodeAborted,
+	result.FailedPrecondition: connect.CodeFailedPrecondition,
+	result.ResourceExhausted:  connect.CodeResourceExhausted,
 	// The old leader applied nothing, so a retry reaches the new one safely.
-	fsm.StaleTerm: connect.CodeUnavailable,
-	fsm.Sealed:    connect.CodeUnavailable,
+	result.StaleTerm: connect.CodeUnavailable,
+	result.Sealed:    connect.CodeUnavailable,
 	// The row changed between lookup and proposal. A retry looks it up again.
-	fsm.Moved: connect.CodeUnavailable,
+	result.Moved: connect.CodeUnavailable,
 }
 
 // HTTPStatus maps API codes to the HTTP statuses of REST. It differs from Connect's mapping where HTTP has a more specific
@@ -125,7 +125,7 @@ func Header(err *connect.Error) (name, value string) {
 }
 
 // FromRefusal converts a rejection by the state machine to an API error.
-func FromRefusal(r *fsm.Refusal) error {
+func FromRefusal(r *result.Refusal) error {
 	code, ok := connectCodes[r.Code]
 	if !ok {
 		return fmt.Errorf("refusal with unknown code %d: %s", r.Code, r.Message)
@@ -156,8 +156,8 @@ func FromRefusal(r *fsm.Refusal) error {
 }
 
 // WithJobPrefix prefixes the field of an invalid_argument rejection with "job.", to match its path in the request.
-func WithJobPrefix(r *fsm.Refusal) *fsm.Refusal {
-	if r.Code != fsm.InvalidArgument || r.Field == "" {
+func WithJobPrefix(r *result.Refusal) *result.Refusal {
+	if r.Code != result.InvalidArgument || r.Field == "" {
 		return r
 	}
 	out := *r

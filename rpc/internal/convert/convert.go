@@ -10,7 +10,10 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/cron"
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/filters"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -111,7 +114,7 @@ func OwnRetry(r *storagev1.RetryPolicy) *carillonv1.RetryPolicy {
 	if r == nil {
 		return nil
 	}
-	own := uint32(fsm.OwnRetryFields(r))
+	own := uint32(spec.OwnRetryFields(r))
 	if own == 0 {
 		return &carillonv1.RetryPolicy{}
 	}
@@ -134,13 +137,13 @@ func Execution(e *storagev1.Execution, id string, withResult bool) *carillonv1.E
 		NominalTime: Time(e.NominalMs), State: carillonv1.ExecutionState(e.State), Attempt: e.Attempt,
 		AttemptsTotal: e.AttemptsTotal, StartTime: OptionalTime(e.FirstStartedMs), FinishTime: OptionalTime(e.FinishedMs),
 		Error: e.Error, Priority: e.Template.GetPriority(), CancelRequested: e.CancelRequested, JobVersion: e.JobVersion,
-		Incarnation: e.Incarnation, MaxAttempts: fsm.RetryOf(e).GetMaxAttempts(), Progress: e.Progress, AtMostOnce: e.Template.GetAtMostOnce(),
-		Discriminator: e.Discriminator, DeadReason: carillonv1.DeadReason(fsm.DeadReason(e)), HasLogs: e.HasLogs,
+		Incarnation: e.Incarnation, MaxAttempts: spec.RetryOf(e).GetMaxAttempts(), Progress: e.Progress, AtMostOnce: e.Template.GetAtMostOnce(),
+		Discriminator: e.Discriminator, DeadReason: carillonv1.DeadReason(spec.DeadReason(e)), HasLogs: e.HasLogs,
 		ReplacedBy: e.ReplacedBy, SequenceKey: e.Template.GetSequence().GetKey(), BlockedBy: e.BlockedBy,
 		HasJournal: e.HasJournal, ParentId: e.Parent.GetExecutionId(), ChildName: e.Parent.GetName(),
 	}
 	addWorkflow(out, e)
-	failed := fsm.FailedAttempt(e)
+	failed := filters.FailedAttempt(e)
 	out.ErrorType, out.ErrorLocation = failed.GetErrorType(), failed.GetErrorLocation()
 	if e.Cleanup != nil && e.FinishedMs == 0 && !e.CancelRequested {
 		out.CancelRequested, out.CleanupDeadline = true, Time(e.Cleanup.DeadlineMs)
@@ -211,10 +214,10 @@ func verdictOf(r *storagev1.RangeVerdict) *carillonv1.RangeVerdict {
 }
 
 // History converts a page of a job's history to its API form.
-func History(h *fsm.History, next string) *carillonv1.GetJobHistoryResponse {
+func History(h *query.History, next string) *carillonv1.GetJobHistoryResponse {
 	out := &carillonv1.GetJobHistoryResponse{NextPageToken: next}
 	for _, e := range h.Executions {
-		out.Executions = append(out.Executions, Execution(e, fsm.ExecutionID(e), false))
+		out.Executions = append(out.Executions, Execution(e, keys.ExecutionID(e), false))
 	}
 	for _, r := range h.Verdicts {
 		out.Verdicts = append(out.Verdicts, verdictOf(r))
@@ -227,7 +230,7 @@ func History(h *fsm.History, next string) *carillonv1.GetJobHistoryResponse {
 
 // lateOf converts the row of a late attempt, which holds an execution's identity and the one rejected attempt.
 func lateOf(e *storagev1.Execution) *carillonv1.LateAttempt {
-	out := &carillonv1.LateAttempt{ExecutionId: fsm.ExecutionID(e)}
+	out := &carillonv1.LateAttempt{ExecutionId: keys.ExecutionID(e)}
 	for _, a := range e.Attempts {
 		out.FencingNumber, out.Worker, out.Outcome, out.Error = a.Fencing, a.Worker, carillonv1.Outcome(a.Outcome), a.Error
 		out.RecordTime = OptionalTime(a.EndedMs)

@@ -1,8 +1,8 @@
 package convert
 
 import (
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 var splitPhases = map[backend.SplitPhase]carillonv1.SplitPhase{

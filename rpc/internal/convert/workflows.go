@@ -3,7 +3,8 @@ package convert
 import (
 	"cmp"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -28,7 +29,7 @@ func Steps(steps []*storagev1.Step) (out []*carillonv1.Step) {
 }
 
 // StepStatuses converts the progress of a run's steps.
-func StepStatuses(run *fsm.RunView) (out []*carillonv1.StepStatus) {
+func StepStatuses(run *query.RunView) (out []*carillonv1.StepStatus) {
 	for i, p := range run.Steps {
 		s := run.Execution.Template.Steps[i]
 		status := &carillonv1.StepStatus{
@@ -62,8 +63,8 @@ func addWorkflow(out *carillonv1.Execution, e *storagev1.Execution) {
 		out.MaxAttempts = 0 // only its steps have attempts
 	}
 	if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP {
-		ref := fsm.ParseStep(e.Discriminator)
-		if out.RunId, out.Step = fsm.RunID(e), ref.Name; ref.FansOut {
+		ref := keys.ParseStep(e.Discriminator)
+		if out.RunId, out.Step = query.RunID(e), ref.Name; ref.FansOut {
 			out.Item = new(ref.Item)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/api/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -76,8 +76,8 @@ func (c *Caller) AuthorizeMetrics(ctx context.Context) error {
 
 // HidesConflict reports whether the differing fields must be left out because the existing job may be in a queue that the caller
 // cannot read. They would confirm guesses about it.
-func (c *Caller) HidesConflict(create *storagev1.CreateJob, refusal *fsm.Refusal) bool {
-	return refusal.Code == fsm.AlreadyExists && !c.MayRead(create.Tenant, access.All)
+func (c *Caller) HidesConflict(create *storagev1.CreateJob, refusal *result.Refusal) bool {
+	return refusal.Code == result.AlreadyExists && !c.MayRead(create.Tenant, access.All)
 }
 
 // AuthorizeRead checks the queue of an execution, for a handler whose errors would reveal something about it.

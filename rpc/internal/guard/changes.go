@@ -6,11 +6,11 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // This file checks the changes to jobs that reach beyond a job's own queue: into the queue that it moves to, or into those in which it
@@ -86,7 +86,7 @@ func needExecutionQueues(s *scope) error {
 // change.
 func searchExecutionQueues(s *scope, filter *storagev1.Selection) error {
 	isElsewhere := func(queue string) bool { return !s.principal.Allows(access.Write, s.tenant, queue) }
-	found, err := query.HasExecutionElsewhere(s.ctx, s.guard.state, filter, isElsewhere)
+	found, err := reads.HasExecutionElsewhere(s.ctx, s.guard.state, filter, isElsewhere)
 	switch {
 	case err != nil:
 		return err

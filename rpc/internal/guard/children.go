@@ -3,28 +3,29 @@ package guard
 import (
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // Ending an execution cancels its unfinished children, and theirs. That needs the same grants as cancelling them directly.
 
 // selector reports whether a call applies to an execution.
-type selector func(fsm.Reader, *storagev1.Execution) bool
+type selector func(rows.Reader, *storagev1.Execution) bool
 
-func anyExecution(fsm.Reader, *storagev1.Execution) bool { return true }
+func anyExecution(rows.Reader, *storagev1.Execution) bool { return true }
 
-func isWorkflowRun(_ fsm.Reader, e *storagev1.Execution) bool { return len(e.Template.GetSteps()) > 0 }
+func isWorkflowRun(_ rows.Reader, e *storagev1.Execution) bool { return len(e.Template.GetSteps()) > 0 }
 
 // needChildren checks the queues of the descendants that the call would cancel. It searches the executions of one job or, if job has no
 // id, of the whole tenant.
-func needChildren(s *scope, p access.Permission, job fsm.JobRef, selects selector) error {
+func needChildren(s *scope, p access.Permission, job keys.JobRef, selects selector) error {
 	if s.cancels == nil || s.principal.Allows(p, job.Tenant, access.All) {
 		return nil
 	}
-	search := query.ParentSearch{
+	search := reads.ParentSearch{
 		Job: job,
 		IsElsewhere: func(queue string) bool {
 			if p == access.Write && job.JobID != "" { // the call is audited if a child needs more than a producer's grant
@@ -32,9 +33,9 @@ func needChildren(s *scope, p access.Permission, job fsm.JobRef, selects selecto
 			}
 			return !s.principal.Allows(p, job.Tenant, queue)
 		},
-		Selects: func(r fsm.Reader, e *storagev1.Execution) bool { return s.cancels(r, e) && selects(r, e) },
+		Selects: func(r rows.Reader, e *storagev1.Execution) bool { return s.cancels(r, e) && selects(r, e) },
 	}
-	return query.CheckParents(s.ctx, s.guard.state, search, func(parent query.Parent) error {
+	return reads.CheckParents(s.ctx, s.guard.state, search, func(parent reads.Parent) error {
 		return needChildQueues(s, p, job.Tenant, parent.Queues, parent.ID)
 	})
 }
@@ -52,7 +53,7 @@ func needChildQueues(s *scope, p access.Permission, tenant string, queues []stri
 }
 
 // needChildrenOf is needChildren for one execution.
-func needChildrenOf(s *scope, p access.Permission, id fsm.Identity) error {
-	isNamed := func(_ fsm.Reader, e *storagev1.Execution) bool { return fsm.IdentityOf(e) == id }
-	return needChildren(s, p, fsm.JobRef{Tenant: id.Tenant, JobID: id.JobID}, isNamed)
+func needChildrenOf(s *scope, p access.Permission, id keys.Identity) error {
+	isNamed := func(_ rows.Reader, e *storagev1.Execution) bool { return keys.IdentityOf(e) == id }
+	return needChildren(s, p, keys.JobRef{Tenant: id.Tenant, JobID: id.JobID}, isNamed)
 }

@@ -16,15 +16,14 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
-	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // Unrestricted has the permissions of every caller unless the mode is enforce.
@@ -38,7 +37,7 @@ type Guard struct {
 	audit         access.AuditLog
 	state         *State
 	log           *slog.Logger
-	Pools         *capacity.Pools
+	Pools         *call.Pools
 }
 
 // State is what the guard reads to find the queue or tenant of something that a request names only by id.
@@ -49,7 +48,7 @@ type State struct {
 
 // New returns a guard. Each of the first three arguments may be Unguarded.
 func New(authenticator access.Authenticator, limiter access.Limiter, audit access.AuditLog, state State, log *slog.Logger) *Guard {
-	return &Guard{authenticator: authenticator, limiter: limiter, audit: audit, state: &state, log: log, Pools: capacity.NewPools()}
+	return &Guard{authenticator: authenticator, limiter: limiter, audit: audit, state: &state, log: log, Pools: call.NewPools()}
 }
 
 // Authenticate identifies the caller. It runs before the request's body is read, so that a caller without credentials cannot
@@ -208,7 +207,7 @@ func Wrap(r Rule, handle call.Handler) call.Handler {
 		if r.IsReport && !c.hasValidLease { // so nothing was done
 			err = cmp.Or(c.guard.limiter.TakeCaller(c.source, 1), err)
 		}
-		if err == nil && capacity.WaitsForResult(req) {
+		if err == nil && call.WaitsForResult(req) {
 			err = c.reauthorize(ctx, func(s *scope) error { return s.need(access.Read, anyName, anyName) })
 		}
 		if err == nil {
@@ -227,11 +226,11 @@ func (c *Caller) restrictLists(ctx context.Context, r Rule) context.Context {
 	if r.Facts.Page != carillonv1.CallFacts_PAGE_ITEMS || c.MayRead(access.All, access.All) {
 		return ctx
 	}
-	ctx = query.WithHiddenEvents(ctx)
+	ctx = reads.WithHiddenEvents(ctx)
 	if tenant == "" || c.MayRead(tenant, access.All) {
 		return ctx
 	}
-	return query.WithVisibleQueues(ctx, func(queue string) bool { return principal.Allows(access.Read, tenant, cmp.Or(queue, access.All)) })
+	return reads.WithVisibleQueues(ctx, func(queue string) bool { return principal.Allows(access.Read, tenant, cmp.Or(queue, access.All)) })
 }
 
 // observe counts a not-found response toward the caller's alarm. It returns err.

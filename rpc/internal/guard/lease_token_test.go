@@ -4,7 +4,7 @@ import (
 	"math"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // What a token says survives it, at the edges of its numbers, too.

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
-	"github.com/carillon-scheduler/carillon/internal/shard/taskfigures"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/reads"
+	"github.com/carillon-scheduler/carillon/shard/taskfigures"
 )
 
 // recentUse is how long a finished run shows that a tenant with very many jobs uses its queue.
@@ -41,7 +41,7 @@ func (c *Caller) ViewOfQueues(ctx context.Context, shards shard.Source, stale bo
 		return view, nil
 	}
 	slices.Sort(tenants)
-	used, err := query.FindUsedQueues(ctx, shards, stale, slices.Compact(tenants), c.MayRead)
+	used, err := reads.FindUsedQueues(ctx, shards, stale, slices.Compact(tenants), c.MayRead)
 	view.Used = used.Names
 	if err != nil || !used.HasMoreJobs {
 		return view, err

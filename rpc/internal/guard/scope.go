@@ -11,15 +11,16 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/api/staleness"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // scope compares what a request touches with a principal's grants, and describes it for the audit log and the rate limits.
@@ -177,7 +178,7 @@ func (s *scope) putJob(tenant, id string, job *carillonv1.JobSpec) error {
 }
 
 // findJob checks the tenant, and reads the job if any decision depends on its queue.
-func (s *scope) findJob(p access.Permission, tenant, id string) (found *fsm.JobView, err error) {
+func (s *scope) findJob(p access.Permission, tenant, id string) (found *query.JobView, err error) {
 	s.name, s.queue = id, access.All
 	if err := s.inTenant(p, "job", tenant, ""); err != nil || !s.dependsOnQueue(p, s.tenant) {
 		return nil, err
@@ -187,7 +188,7 @@ func (s *scope) findJob(p access.Permission, tenant, id string) (found *fsm.JobV
 		return nil, v.Err()
 	}
 	ctx, _ := staleness.Track(s.ctx, s.maxStaleness)
-	view, err := query.FindJob(ctx, s.guard.state, fsm.JobRef{Tenant: s.tenant, JobID: id}, s.isStale)
+	view, err := reads.FindJob(ctx, s.guard.state, keys.JobRef{Tenant: s.tenant, JobID: id}, s.isStale)
 	if s.stored, s.queue = view.Job, access.All; view.Job == nil {
 		return nil, err
 	}
@@ -202,7 +203,7 @@ func (s *scope) dependsOnQueue(p access.Permission, tenant string) bool {
 }
 
 // execution checks the tenant of an execution. The caller checks the queue.
-func (s *scope) execution(p access.Permission, field, id string) (fsm.Identity, error) {
+func (s *scope) execution(p access.Permission, field, id string) (keys.Identity, error) {
 	var v validate.Violations
 	identity := v.Execution(field, id)
 	s.kind, s.name, s.queue = "execution", id, access.All
@@ -218,7 +219,7 @@ func (s *scope) execution(p access.Permission, field, id string) (fsm.Identity, 
 
 // executions checks a change to executions, and returns their tenants. Executions that do not exist pass.
 func (s *scope) executions(p access.Permission, field string, ids []string) (tenants []string, err error) {
-	seen, toRead := map[string]bool{}, []fsm.Identity{}
+	seen, toRead := map[string]bool{}, []keys.Identity{}
 	for _, id := range ids[:min(len(ids), limits.MaxDeadLetterIDs)] { // the handler rejects a longer list
 		identity, err := s.execution(p, field, id)
 		if err != nil {
@@ -231,10 +232,10 @@ func (s *scope) executions(p access.Permission, field string, ids []string) (ten
 	}
 	queues, steps := make([]string, len(toRead)), make([][]*storagev1.Step, len(toRead))
 	mayHaveChildren := make([]bool, len(toRead))
-	_, err = query.FindExecutions(s.ctx, s.guard.state, toRead, func(i int, e *storagev1.Execution, _ []byte) {
+	_, err = reads.FindExecutions(s.ctx, s.guard.state, toRead, func(i int, e *storagev1.Execution, _ []byte) {
 		if e != nil {
 			queues[i] = cmp.Or(strings.Clone(e.Template.GetQueue()), access.All)
-			steps[i] = query.StepQueues(e.Template.GetSteps())
+			steps[i] = reads.StepQueues(e.Template.GetSteps())
 			mayHaveChildren[i] = e.HasJournal || len(steps[i]) > 0
 		}
 	})

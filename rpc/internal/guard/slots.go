@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // AcquireSlot takes a slot of a semaphore. It fails with busy if timeout, which may be nil, fires first.
@@ -25,7 +25,7 @@ func AcquireSlot(ctx context.Context, slots chan struct{}, timeout <-chan time.T
 		}
 	}
 	c := CallerOf(ctx)
-	own, leave := c.guard.Pools.Slots.Join(capacity.SlotQueueKey{Shared: slots, Identity: c.PoolIdentity()})
+	own, leave := c.guard.Pools.Slots.Join(call.SlotQueueKey{Shared: slots, Identity: c.PoolIdentity()})
 	if err = take(own); err == nil {
 		if err = take(slots); err == nil {
 			return func() { <-slots; <-own; leave() }, nil

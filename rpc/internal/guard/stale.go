@@ -12,7 +12,6 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/api/warning"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
-	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
 )
 
 // A stale read must work without a majority, so neither its authorization nor its audit record may depend on one.
@@ -35,7 +34,7 @@ func stalenessOf(req proto.Message) (isStale bool, limit time.Duration) {
 // needsPayloads reports whether protected fields are the purpose of a read. Clients would take their absence for an empty log or result.
 func needsPayloads(req proto.Message) bool {
 	_, isLogs := req.(*v1.GetExecutionLogsRequest)
-	return isLogs || capacity.WaitsForResult(req)
+	return isLogs || call.WaitsForResult(req)
 }
 
 // recordPayloadRead records that res has protected fields of some items. If that is impossible, it removes them from the response

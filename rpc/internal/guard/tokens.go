@@ -17,8 +17,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // SignLease signs a token for an execution.

@@ -7,14 +7,17 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/filters"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/api/idhash"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // A workflow reaches into the queues of its steps. Defining, changing or starting one needs a grant for each of them, and so does
@@ -28,7 +31,7 @@ type step interface {
 
 // needSteps checks the queues of steps. The error may name one, because whoever may read a job can see its steps.
 func needSteps[S step](s *scope, p access.Permission, tenant string, steps []S) error {
-	for _, step := range steps[:min(len(steps), fsm.MaxSteps)] { // the handler rejects a longer list, and an invalid name
+	for _, step := range steps[:min(len(steps), bound.MaxSteps)] { // the handler rejects a longer list, and an invalid name
 		switch queue := step.GetQueue(); {
 		case !validate.IsName(queue):
 		case !s.principal.Allows(p, tenant, queue):
@@ -52,19 +55,19 @@ func needStoredSteps(s *scope) error {
 // cancel. Runs keep the definition that they started with, so the job's own does not decide. If the filter selects jobs, it includes the
 // executions that they have left in other queues.
 func needStepsAndChildren(s *scope, f *storagev1.Selection, selectsJobs bool) error {
-	isSelected := func(r fsm.Reader, e *storagev1.Execution) bool {
+	isSelected := func(r rows.Reader, e *storagev1.Execution) bool {
 		if e.State >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
 			return false
 		}
-		if matches := fsm.Selects(r, f, e); matches || !selectsJobs {
+		if matches := filters.Selects(r, f, e); matches || !selectsJobs {
 			return matches
 		}
-		j, job := fsm.ReadJob(r, e.Tenant, e.JobId), fsm.JobRef{Tenant: e.Tenant, JobID: e.JobId}
-		return j.GetIncarnation() == e.Incarnation && fsm.SelectsJob(f, job, cmp.Or(j.Template.GetQueue(), j.Queue), j.Labels)
+		j, job := rows.ReadJob(r, e.Tenant, e.JobId), keys.JobRef{Tenant: e.Tenant, JobID: e.JobId}
+		return j.GetIncarnation() == e.Incarnation && filters.SelectsJob(f, job, cmp.Or(j.Template.GetQueue(), j.Queue), j.Labels)
 	}
-	job := fsm.JobRef{Tenant: f.Tenant, JobID: f.JobId}
-	if running := storagev1.ExecutionState_EXECUTION_STATE_RUNNING; fsm.MayHaveState(f, running) {
-		err := query.CheckExecutions(s.ctx, s.guard.state, job, running, func(r fsm.Reader, e *storagev1.Execution) error {
+	job := keys.JobRef{Tenant: f.Tenant, JobID: f.JobId}
+	if running := storagev1.ExecutionState_EXECUTION_STATE_RUNNING; filters.MayHaveState(f, running) {
+		err := reads.CheckExecutions(s.ctx, s.guard.state, job, running, func(r rows.Reader, e *storagev1.Execution) error {
 			if !isSelected(r, e) {
 				return nil
 			}
@@ -89,12 +92,12 @@ func needDeadSteps(s *scope, req validate.DeadLetterSelection) error {
 	if err := v.Err(); err != nil {
 		return err
 	}
-	job, dead := fsm.JobRef{Tenant: f.Tenant, JobID: f.JobId}, storagev1.ExecutionState_EXECUTION_STATE_DEAD
-	isSelected := func(r fsm.Reader, e *storagev1.Execution) bool { return e.State == dead && fsm.Selects(r, f, e) }
+	job, dead := keys.JobRef{Tenant: f.Tenant, JobID: f.JobId}, storagev1.ExecutionState_EXECUTION_STATE_DEAD
+	isSelected := func(r rows.Reader, e *storagev1.Execution) bool { return e.State == dead && filters.Selects(r, f, e) }
 	if err := needChildren(s, access.Operate, job, isSelected); err != nil {
 		return err
 	}
-	return query.CheckExecutions(s.ctx, s.guard.state, job, dead, func(r fsm.Reader, e *storagev1.Execution) (err error) {
+	return reads.CheckExecutions(s.ctx, s.guard.state, job, dead, func(r rows.Reader, e *storagev1.Execution) (err error) {
 		if !isSelected(r, e) {
 			return nil
 		}
@@ -102,7 +105,7 @@ func needDeadSteps(s *scope, req validate.DeadLetterSelection) error {
 			err = needRunSteps(s, access.Operate, e)
 		}
 		if requeue, ok := req.(*v1.RequeueDeadLettersRequest); ok && err == nil {
-			err = needAdopted(s, fsm.IdentityOf(e), query.AdoptedQueues(r, e, requeue.UseCurrentDefinition))
+			err = needAdopted(s, keys.IdentityOf(e), reads.AdoptedQueues(r, e, requeue.UseCurrentDefinition))
 		}
 		return err
 	})
@@ -110,16 +113,16 @@ func needDeadSteps(s *scope, req validate.DeadLetterSelection) error {
 
 // needAdoptedByID checks the definitions that the dead letters of a requeue by ids would adopt.
 func needAdoptedByID(s *scope, req *v1.RequeueDeadLettersRequest) error {
-	var ids []fsm.Identity
+	var ids []keys.Identity
 	for _, text := range req.ExecutionIds[:min(len(req.ExecutionIds), limits.MaxDeadLetterIDs)] { // the handler rejects a longer list
-		if id, err := fsm.ParseExecutionID(text); err == nil && !s.principal.Allows(access.Operate, id.Tenant, access.All) {
+		if id, err := keys.ParseExecutionID(text); err == nil && !s.principal.Allows(access.Operate, id.Tenant, access.All) {
 			ids = append(ids, id)
 		}
 	}
 	if len(ids) == 0 {
 		return nil
 	}
-	adopted, err := query.FindAdoptedQueues(s.ctx, s.guard.state, ids, req.UseCurrentDefinition)
+	adopted, err := reads.FindAdoptedQueues(s.ctx, s.guard.state, ids, req.UseCurrentDefinition)
 	for i := 0; err == nil && i < len(ids); i++ {
 		err = needAdopted(s, ids[i], adopted[i])
 	}
@@ -127,7 +130,7 @@ func needAdoptedByID(s *scope, req *v1.RequeueDeadLettersRequest) error {
 }
 
 // needAdopted checks the queues of the template, if any, that a requeue gives a dead letter.
-func needAdopted(s *scope, id fsm.Identity, t *storagev1.Template) error {
+func needAdopted(s *scope, id keys.Identity, t *storagev1.Template) error {
 	if t == nil {
 		return nil
 	}
@@ -144,18 +147,18 @@ func needRunSteps(s *scope, p access.Permission, e *storagev1.Execution) error {
 		return err
 	}
 	if denial, ok := errors.AsType[*connect.Error](needSteps(s, p, e.Tenant, e.Template.Steps)); ok {
-		return connect.Errorf(denial.Code(), "%s, because the call would affect the workflow run %s", denial.Message(), fsm.ExecutionID(e))
+		return connect.Errorf(denial.Code(), "%s, because the call would affect the workflow run %s", denial.Message(), keys.ExecutionID(e))
 	}
 	return nil
 }
 
 // debouncedSteps maps the jobs of a request to what their debounce keys would replace or cancel.
-type debouncedSteps map[*v1.JobSpec]query.Debounced
+type debouncedSteps map[*v1.JobSpec]reads.Debounced
 
 // readDebouncedSteps fills s.debounced, with one read of each shard. It skips the creates whose outcome cannot depend on it.
 func readDebouncedSteps(s *scope, creates ...*v1.CreateJobRequest) {
 	var jobs []*v1.JobSpec
-	var keys []query.Debounce
+	var keys []reads.Debounce
 	for _, create := range creates[:min(len(creates), limits.MaxBatchItems)] { // the handler rejects a longer list
 		job := create.GetJob()
 		if job.GetDebounceKey() == "" {
@@ -165,7 +168,7 @@ func readDebouncedSteps(s *scope, creates ...*v1.CreateJobRequest) {
 		if !validate.IsName(tenant) || s.principal.Allows(access.Write, tenant, access.All) || !s.principal.Allows(access.Write, tenant, queue) {
 			continue
 		}
-		jobs, keys = append(jobs, job), append(keys, query.Debounce{
+		jobs, keys = append(jobs, job), append(keys, reads.Debounce{
 			Tenant: tenant, Queue: queue, Key: job.DebounceKey, Supersedes: job.SupersedeRetries,
 			IDPrefix: idhash.KeyPrefix(idhash.TagOf(job.DebounceKey), queue, "", job.DebounceKey),
 		})
@@ -174,13 +177,13 @@ func readDebouncedSteps(s *scope, creates ...*v1.CreateJobRequest) {
 		return
 	}
 	s.debounced = debouncedSteps{}
-	for i, found := range query.FindDebounced(s.ctx, s.guard.state, keys) {
+	for i, found := range reads.FindDebounced(s.ctx, s.guard.state, keys) {
 		s.debounced[jobs[i]] = found
 	}
 }
 
 // needDebouncedSteps checks the steps and children of the jobs that a create would replace or cancel.
-func needDebouncedSteps(s *scope, found query.Debounced) error {
+func needDebouncedSteps(s *scope, found reads.Debounced) error {
 	if found.Err != nil && !s.principal.Allows(access.Write, s.tenant, access.All) {
 		return found.Err
 	}

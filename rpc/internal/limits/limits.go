@@ -82,7 +82,7 @@ const (
 	// MaxPauseRules is limited because every shard keeps all rules in memory and checks them before an execution starts.
 	MaxPauseRules = 1_000
 
-	// DefaultBackfill is the default for a backfill's max_occurrences. The maximum is fsm.MaxBackfill.
+	// DefaultBackfill is the default for a backfill's max_occurrences. The maximum is bound.MaxBackfill.
 	DefaultBackfill = 1_000
 
 	MaxPriority     = joboption.MaxPriority

@@ -4,17 +4,18 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 const (
 	// MaxChunkBytes limits the size of a chunk, so that no log entry takes long to apply. A larger item gets a chunk to
 	// itself.
 	MaxChunkBytes = 64 << 10
-	// RowBytes is the size to give an item for each row that it touches, so that its chunk stays within fsm.MaxBatch rows.
-	RowBytes = MaxChunkBytes/fsm.MaxBatch + 1
+	// RowBytes is the size to give an item for each row that it touches, so that its chunk stays within bound.MaxBatch rows.
+	RowBytes = MaxChunkBytes/bound.MaxBatch + 1
 	// maxProposals and MaxProposalsPerShard limit the chunks that one call has in flight.
 	maxProposals         = 64
 	MaxProposalsPerShard = 8
@@ -38,7 +39,7 @@ type Chunk struct {
 	Items []int
 }
 
-// Chunks groups n items by key into chunks of at most fsm.MaxBatch items and about MaxChunkBytes. The function at returns an
+// Chunks groups n items by key into chunks of at most bound.MaxBatch items and about MaxChunkBytes. The function at returns an
 // item's key and size, or false to omit it. Items with the same key keep their order.
 func Chunks(n int, at func(i int) (to ChunkKey, size int, ok bool)) []*Chunk {
 	type open struct {
@@ -57,7 +58,7 @@ func Chunks(n int, at func(i int) (to ChunkKey, size int, ok bool)) []*Chunk {
 			o = &open{}
 			current[to] = o
 		}
-		if o.chunk == nil || len(o.chunk.Items) == fsm.MaxBatch || o.bytes+size > MaxChunkBytes {
+		if o.chunk == nil || len(o.chunk.Items) == bound.MaxBatch || o.bytes+size > MaxChunkBytes {
 			o.chunk, o.bytes = &Chunk{Shard: to.Shard, ordered: to.Ordered}, 0
 			all = append(all, o.chunk)
 		}
@@ -71,13 +72,13 @@ func Chunks(n int, at func(i int) (to ChunkKey, size int, ok bool)) []*Chunk {
 // or its chunk's error. A round has at most one ordered chunk for each shard. Once ctx ends, the remaining chunks fail without
 // being proposed.
 func (s Client) ProposeChunks(
-	ctx context.Context, all []*Chunk, command func(c *Chunk) *storagev1.Command, done func(i int, item fsm.Item, err error),
+	ctx context.Context, all []*Chunk, command func(c *Chunk) *storagev1.Command, done func(i int, item result.Item, err error),
 ) {
 	for len(all) > 0 {
 		if err := ctx.Err(); err != nil {
 			for _, c := range all {
 				for _, i := range c.Items {
-					done(i, fsm.Item{}, err)
+					done(i, result.Item{}, err)
 				}
 			}
 			return
@@ -100,7 +101,7 @@ func (s Client) ProposeChunks(
 			items, err := itemsOf(now[n].Shard, outcome.Result, outcome.Err, len(now[n].Items))
 			for k, i := range now[n].Items {
 				if err != nil {
-					done(i, fsm.Item{}, err)
+					done(i, result.Item{}, err)
 					continue
 				}
 				done(i, items[k], nil)
@@ -111,13 +112,13 @@ func (s Client) ProposeChunks(
 }
 
 // ProposeItems proposes a command that has a result for each of n items.
-func (s Client) ProposeItems(ctx context.Context, shard uint32, cmd *storagev1.Command, n int) ([]fsm.Item, error) {
+func (s Client) ProposeItems(ctx context.Context, shard uint32, cmd *storagev1.Command, n int) ([]result.Item, error) {
 	result, err := s.Do(ctx, shard, cmd)
 	return itemsOf(shard, result, err, n)
 }
 
 // itemsOf returns the results of a command's n items. A rejection of the whole command becomes an error.
-func itemsOf(shardID uint32, result fsm.Result, err error, n int) ([]fsm.Item, error) {
+func itemsOf(shardID uint32, result result.Result, err error, n int) ([]result.Item, error) {
 	switch {
 	case err != nil:
 		return nil, err
@@ -130,7 +131,7 @@ func itemsOf(shardID uint32, result fsm.Result, err error, n int) ([]fsm.Item, e
 }
 
 // Propose proposes a command. A rejection of the whole command becomes an error.
-func (s Client) Propose(ctx context.Context, shardID uint32, cmd *storagev1.Command) (fsm.Result, error) {
+func (s Client) Propose(ctx context.Context, shardID uint32, cmd *storagev1.Command) (result.Result, error) {
 	result, err := s.Do(ctx, shardID, cmd)
 	if err == nil && result.Refusal != nil {
 		err = &shard.Refused{Refusal: result.Refusal}

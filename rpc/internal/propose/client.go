@@ -6,15 +6,16 @@ package propose
 import (
 	"errors"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // RetryIfMoved calls try up to MaxTries times, for as long as it fails because a row changed between lookup and proposal.
 func RetryIfMoved(try func() error) error {
 	var err error
 	for range MaxTries {
-		if err = try(); !RefusedWith(err, fsm.Moved) {
+		if err = try(); !RefusedWith(err, result.Moved) {
 			return err
 		}
 	}
@@ -30,10 +31,10 @@ type Client struct {
 }
 
 // ShardOfExecution returns the shard that holds an execution.
-func (s Client) ShardOfExecution(id fsm.Identity) uint32 { return s.ShardOf(id.Tenant, id.JobID) }
+func (s Client) ShardOfExecution(id keys.Identity) uint32 { return s.ShardOf(id.Tenant, id.JobID) }
 
 // RefusedWith reports whether err is a refusal with this code.
-func RefusedWith(err error, code fsm.Code) bool {
+func RefusedWith(err error, code result.Code) bool {
 	var refused *shard.Refused
 	return errors.As(err, &refused) && refused.Refusal.Code == code
 }
@@ -44,10 +45,10 @@ const MaxTries = 5
 // KeepsChanging replaces a version conflict with a retryable error. It is for callers that gave no expected version, for
 // whom repeatedly losing a race is temporary and not a conflict.
 func KeepsChanging(err error) error {
-	if !RefusedWith(err, fsm.Aborted) {
+	if !RefusedWith(err, result.Aborted) {
 		return err
 	}
 	return ErrKeepsChanging
 }
 
-var ErrKeepsChanging = &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.Moved, Message: "too many concurrent updates; try again"}}
+var ErrKeepsChanging = &shard.Refused{Refusal: &result.Refusal{Code: result.Moved, Message: "too many concurrent updates; try again"}}

@@ -8,10 +8,13 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // LevelGate refuses calls and features until every shard has reached the level that they need. It is safe for concurrent use.
@@ -40,7 +43,7 @@ const (
 func (g *LevelGate) isOpen(ctx context.Context, level uint32) (bool, error) {
 	for waited := time.Duration(0); g.reached.Load() < level; waited += formingPoll {
 		isForming := g.Forming() // before the read, because the level may be reached during it
-		ok, err := query.HasLevel(ctx, g.Shards, level)
+		ok, err := reads.HasLevel(ctx, g.Shards, level)
 		if ok {
 			g.reached.Store(level)
 		}
@@ -71,7 +74,7 @@ func (g *LevelGate) KnownToHave(ctx context.Context, level uint32) bool {
 	}
 	reading, cancel := context.WithTimeout(ctx, levelReadTimeout)
 	defer cancel()
-	ok := query.SeemsToHaveLevel(reading, g.Shards, level)
+	ok := reads.SeemsToHaveLevel(reading, g.Shards, level)
 	if ok {
 		g.reached.Store(level)
 	} else if ctx.Err() == nil {
@@ -82,7 +85,7 @@ func (g *LevelGate) KnownToHave(ctx context.Context, level uint32) bool {
 
 // ShardHasLevel reports whether a job's shard has reached the level. It does not depend on other shards, and may briefly be false
 // after the level has been raised.
-func (g *LevelGate) ShardHasLevel(ctx context.Context, job fsm.JobRef, level uint32) (bool, error) {
+func (g *LevelGate) ShardHasLevel(ctx context.Context, job keys.JobRef, level uint32) (bool, error) {
 	if g.reached.Load() >= level || g.Forming() {
 		return g.isOpen(ctx, level)
 	}
@@ -90,7 +93,7 @@ func (g *LevelGate) ShardHasLevel(ctx context.Context, job fsm.JobRef, level uin
 	if known, ok := g.shardLevels.Load(id); ok && known.(uint32) >= level {
 		return true, nil
 	}
-	has, err := query.OfJob(ctx, g.Shards, job, true, func(r fsm.Reader) (uint32, error) { return fsm.ReadMeta(r).GetLevel(), nil })
+	has, err := reads.OfJob(ctx, g.Shards, job, true, func(r rows.Reader) (uint32, error) { return rows.ReadMeta(r).GetLevel(), nil })
 	if err != nil {
 		return false, err
 	}
@@ -100,7 +103,7 @@ func (g *LevelGate) ShardHasLevel(ctx context.Context, job fsm.JobRef, level uin
 
 // RequireOptions is RequireLevel for the job options that t uses, and those that an update names. t may be nil.
 func (g *LevelGate) RequireOptions(ctx context.Context, t *storagev1.Template, names ...string) error {
-	for o := fsm.OptionAbove(fsm.BaseLevel, t, names); o != nil; o = fsm.OptionAbove(o.Level, t, names) {
+	for o := spec.OptionAbove(bound.BaseLevel, t, names); o != nil; o = spec.OptionAbove(o.Level, t, names) {
 		if err := g.RequireLevel(ctx, o.Level, o.Name); err != nil {
 			return err
 		}

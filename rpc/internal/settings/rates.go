@@ -6,7 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
@@ -26,11 +26,11 @@ func ParseRate(v *validate.Violations, field string, r *carillonv1.Rate) *storag
 	if r == nil {
 		return nil
 	}
-	if r.Starts < 1 || r.Starts > fsm.MaxRateStarts {
-		v.Add(field+".starts", "is %d; it must be 1 to %d", r.Starts, fsm.MaxRateStarts)
+	if r.Starts < 1 || r.Starts > permits.MaxRateStarts {
+		v.Add(field+".starts", "is %d; it must be 1 to %d", r.Starts, permits.MaxRateStarts)
 	}
 	return &storagev1.Rate{
-		Starts: r.Starts, PerMs: v.Duration(field+".per", r.Per, time.Second, time.Millisecond, fsm.MaxRatePerMS*time.Millisecond),
+		Starts: r.Starts, PerMs: v.Duration(field+".per", r.Per, time.Second, time.Millisecond, permits.MaxRatePerMS*time.Millisecond),
 	}
 }
 

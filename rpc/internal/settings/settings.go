@@ -8,12 +8,12 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // AnyIfZero converts the API's expected version, where 0 means any, to the backend's.
@@ -24,7 +24,7 @@ func AnyIfZero(expected uint64) uint64 {
 	return expected
 }
 
-func Exists(err error) bool { return propose.RefusedWith(err, fsm.AlreadyExists) }
+func Exists(err error) bool { return propose.RefusedWith(err, result.AlreadyExists) }
 
 // stored is what queues and tenants have in common.
 type stored interface{ GetVersion() uint64 }
@@ -39,7 +39,7 @@ func GetForUpdate[S stored](
 	}
 	return func(ctx context.Context, name string) (S, error) {
 		current, err := get(ctx, name)
-		if propose.RefusedWith(err, fsm.NotFound) {
+		if propose.RefusedWith(err, result.NotFound) {
 			return blank, nil
 		}
 		return current, err
@@ -60,14 +60,14 @@ func Replace[S stored](
 			return none, err
 		}
 		if version := current.GetVersion(); expected != 0 && version != expected {
-			return none, &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.Aborted, Message: "expected_version is not the current version", Version: version}}
+			return none, &shard.Refused{Refusal: &result.Refusal{Code: result.Aborted, Message: "expected_version is not the current version", Version: version}}
 		}
 		var now S
 		if now, err = change(current); err != nil {
 			return none, err
 		}
 		now, err = put(ctx, now, current.GetVersion())
-		isRace := propose.RefusedWith(err, fsm.Aborted) || current.GetVersion() == 0 && Exists(err)
+		isRace := propose.RefusedWith(err, result.Aborted) || current.GetVersion() == 0 && Exists(err)
 		if expected != 0 || !isRace {
 			return now, err
 		}

@@ -5,10 +5,10 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/cron/schedule"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
-	"github.com/carillon-scheduler/carillon/schedule"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // EvalSlotTimeout is how long a call waits for a slot to evaluate a schedule.

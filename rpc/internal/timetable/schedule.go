@@ -5,11 +5,11 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cron"
+	"github.com/carillon-scheduler/carillon/cron/schedule"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
-	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 // IsRecurring reports whether a request's schedule is one of those that recur.

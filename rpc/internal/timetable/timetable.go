@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cron"
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/cron/schedule"
+	"github.com/carillon-scheduler/carillon/fsm/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
-	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 const (
@@ -64,7 +64,7 @@ func Of(cal *schedule.Calendar, s *storagev1.Schedule, nowMS int64) *Timetable {
 // After returns the first nominal time after ms, or false if there is none.
 func (t *Timetable) After(ms int64) (at int64, ok bool) {
 	if t.Every != nil {
-		return fsm.EveryAfter(t.Every, ms)
+		return series.EveryAfter(t.Every, ms)
 	}
 	o, ok := t.Cron.Next(time.UnixMilli(ms))
 	return o.At.UnixMilli(), ok
@@ -93,8 +93,8 @@ func (t *Timetable) Times(n int, afterMS int64, known []int64) []*carillonv1.Fir
 func (t *Timetable) All(afterMS int64) iter.Seq[int64] {
 	return func(yield func(int64) bool) {
 		if t.Every != nil {
-			for at, ok := fsm.EveryAfter(t.Every, afterMS); ok && yield(at); {
-				at, ok = fsm.EveryAfter(t.Every, at)
+			for at, ok := series.EveryAfter(t.Every, afterMS); ok && yield(at); {
+				at, ok = series.EveryAfter(t.Every, at)
 			}
 			return
 		}

@@ -9,7 +9,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
-	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
 
@@ -44,7 +44,7 @@ func newExchange(t *httpserver.Transfer, r *http.Request, response http.Header) 
 	var v validate.Violations
 	id := r.Header.Get("X-Request-Id")
 	if v.Key("X-Request-Id", id); id == "" || len(v.List) > 0 {
-		id = ident.New()
+		id = propose.NewID()
 	}
 	response.Set("X-Request-Id", id)
 	c := &exchange{Transfer: t, retryKeys: r.Header[keyHeader]}

@@ -16,9 +16,9 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
 	"github.com/carillon-scheduler/carillon/internal/base/spans"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/proto/codec"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // InProcess carries the calls of the console and the connectors. They are authenticated, limited, counted and traced like those from the

@@ -9,11 +9,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/proto/codec"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
-	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 const (
@@ -29,8 +29,8 @@ var errNoMemory = &shard.Overloaded{Reason: "the node has no memory left for mor
 // not safe for concurrent use.
 type intake struct {
 	body   io.Reader
-	budget *capacity.Budget
-	charge capacity.Charge
+	budget *call.Budget
+	charge call.Charge
 	// maxBytes and report are those of the method that is called.
 	maxBytes   int64
 	report     bool
@@ -40,9 +40,9 @@ type intake struct {
 }
 
 // open installs in as the body of r. Until expect is called, the size limit for health checks and reflection applies.
-func (in *intake) open(b *capacity.Budget, t *httpserver.Transfer, r *http.Request) {
+func (in *intake) open(b *call.Budget, t *httpserver.Transfer, r *http.Request) {
 	*in = intake{
-		body: t, budget: b, charge: capacity.Charge{Caller: t}, maxBytes: limits.MaxOtherBytes,
+		body: t, budget: b, charge: call.Charge{Caller: t}, maxBytes: limits.MaxOtherBytes,
 		compressed: isCompressed(r.Header), announced: r.ContentLength,
 	}
 	r.Body = in
@@ -97,28 +97,28 @@ func (in *intake) add(n int) error {
 // Close does nothing: the request's Transfer deals with the rest of the body.
 func (in *intake) Close() error { return nil }
 
-func (in *intake) tier(size int64) capacity.Tier {
+func (in *intake) tier(size int64) call.Tier {
 	switch {
 	case !in.report:
-		return capacity.Ordinary
+		return call.TierOrdinary
 	case max(size, in.announced) > limits.SmallReportBytes:
-		return capacity.LargeReport
+		return call.TierLargeReport
 	}
-	return capacity.SmallReport
+	return call.TierSmallReport
 }
 
 // decoded replaces the estimate for a compressed message with its real size, if that is smaller.
 func (in *intake) decoded(message any) {
 	if m, ok := message.(proto.Message); ok && in.compressed {
 		size := min(int64(codec.Size(m)), in.arrived*maxGzipRatio, in.maxBytes)
-		in.budget.Resize(&in.charge, in.arrived+size, capacity.Ordinary)
+		in.budget.Resize(&in.charge, in.arrived+size, call.TierOrdinary)
 	}
 }
 
 // release returns the request's memory to the budget.
 func (in *intake) release() {
 	if in.arrived > 0 {
-		in.budget.Resize(&in.charge, 0, capacity.Ordinary)
+		in.budget.Resize(&in.charge, 0, call.TierOrdinary)
 	}
 }
 

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/api/callspec"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // isolatedHeader is "true" in the responses of a node that is cut off from its cluster. Clients then prefer another node.

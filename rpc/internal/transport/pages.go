@@ -11,12 +11,11 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/internal/api/callspec"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/codec"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
-	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 const (
@@ -32,9 +31,9 @@ const (
 
 // pageMemory is a response's part of the node's budget. It belongs to one request.
 type pageMemory struct {
-	budget *capacity.Budget
-	charge capacity.Charge
-	tier   capacity.Tier
+	budget *call.Budget
+	charge call.Charge
+	tier   call.Tier
 	// refused is the size of the page for which reserve has last failed.
 	refused int
 }
@@ -81,14 +80,14 @@ func (s *Server) paged(facts *callspec.Call, handle call.Handler) call.Handler {
 	if facts.Page == carillonv1.CallFacts_PAGE_NONE {
 		return handle
 	}
-	tier := capacity.Page
+	tier := call.TierPage
 	if facts.Permission == carillonv1.CallFacts_PERMISSION_WORK {
-		tier = capacity.WorkerPage
+		tier = call.TierWorkerPage
 	}
 	return func(ctx context.Context, req proto.Message) (proto.Message, error) {
 		c := ctx.Value(exchangeKey{}).(*exchange)
-		c.page = pageMemory{budget: s.cfg.Memory, tier: tier, charge: capacity.Charge{Caller: c.Transfer, Identity: c.body.charge.Identity}}
-		ctx = query.WithMemory(ctx, c.page.reserve)
+		c.page = pageMemory{budget: s.cfg.Memory, tier: tier, charge: call.Charge{Caller: c.Transfer, Identity: c.body.charge.Identity}}
+		ctx = reads.WithMemory(ctx, c.page.reserve)
 		var deadline time.Time
 		for warnings := len(c.call.Warnings); ; c.call.Warnings = c.call.Warnings[:warnings] {
 			res, err := handle(ctx, proto.Clone(req)) // handlers may change their request

@@ -22,25 +22,24 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/internal/api/callspec"
-	"github.com/carillon-scheduler/carillon/internal/api/failoverepoch"
-	"github.com/carillon-scheduler/carillon/internal/api/leaderhint"
-	"github.com/carillon-scheduler/carillon/internal/api/openapi"
+	"github.com/carillon-scheduler/carillon/internal/api/routing"
 	"github.com/carillon-scheduler/carillon/internal/api/staleness"
 	"github.com/carillon-scheduler/carillon/internal/api/warning"
 	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
-	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/openapi"
 )
 
 // Config is what a server needs.
 type Config struct {
 	Guard *guard.Guard
 	// Memory bounds the memory of the requests being served.
-	Memory  *capacity.Budget
+	Memory  *call.Budget
 	Logger  *slog.Logger
 	Metrics interface {
 		Called(procedure, code string, took time.Duration)
@@ -51,11 +50,11 @@ type Config struct {
 	// Connected returns a context that ends when the node is cut off from its cluster.
 	Connected func() context.Context
 	// Leader says which node leads most shards.
-	Leader func() leaderhint.Hint
+	Leader func() routing.LeaderHint
 	// LeadingStore returns this node's store if it leads a shard.
 	LeadingStore func() string
 	// Failover identifies the cluster and its last failover.
-	Failover func() failoverepoch.Epoch
+	Failover func() routing.FailoverEpoch
 	// RequireLevel fails, naming the call, unless every shard has reached the level.
 	RequireLevel    func(ctx context.Context, level uint32, name string) error
 	MaxPayloadBytes int
@@ -113,10 +112,10 @@ func AllowOrigins(origins []string, h http.Handler) http.Handler {
 		AllowedOrigins: origins,
 		AllowedMethods: append(connectcors.AllowedMethods(), http.MethodPut, http.MethodPatch, http.MethodDelete),
 		AllowedHeaders: append(connectcors.AllowedHeaders(),
-			"Authorization", "X-Request-Id", "Traceparent", "Tracestate", keyHeader, guard.RedactHeader, failoverepoch.Header),
+			"Authorization", "X-Request-Id", "Traceparent", "Tracestate", keyHeader, guard.RedactHeader, routing.FailoverHeader),
 		ExposedHeaders: append(connectcors.ExposedHeaders(),
-			"X-Request-Id", "Retry-After", warning.Header, staleness.Header, isolatedHeader, failoverepoch.Header,
-			leaderhint.Header, leaderhint.HomeHeader),
+			"X-Request-Id", "Retry-After", warning.Header, staleness.Header, isolatedHeader, routing.FailoverHeader,
+			routing.LeaderHeader, routing.HomeHeader),
 		MaxAge: 7200,
 	}).Handler(h)
 }
@@ -153,7 +152,7 @@ func (s *Server) startCall(c *exchange, r *http.Request, m *Method, rt *route) (
 	c.call.Name, c.call.Facts, c.procedure = string(m.schema.Name()), m.facts.CallFacts, m.procedure
 	c.body.expect(m)
 	if m.hintsLeader {
-		leaderhint.Write(c.Header(), s.cfg.Leader())
+		routing.WriteLeader(c.Header(), s.cfg.Leader())
 	}
 	return s.startSpan(c, r, m, rt)
 }
@@ -172,8 +171,8 @@ func (s *Server) route(c *exchange, r *http.Request) {
 	superseded := checkFailover(epoch, r.Header, c.Header())
 	if superseded == nil && strings.HasPrefix(r.URL.Path, "/"+healthService+"/") {
 		markIfIsolated(s.cfg.Connected(), c.Header())
-		leaderhint.Write(c.Header(), s.cfg.Leader())
-		leaderhint.WriteHome(c.Header(), s.cfg.LeadingStore())
+		routing.WriteLeader(c.Header(), s.cfg.Leader())
+		routing.WriteHome(c.Header(), s.cfg.LeadingStore())
 		s.serveOther(c, r)
 		return
 	}
@@ -190,7 +189,7 @@ func (s *Server) route(c *exchange, r *http.Request) {
 		defer end()
 	}
 	if c.call.Name == "GetClock" {
-		c.Header().Set(warning.FeaturesHeader, strconv.Itoa(fsm.MaxLevel))
+		c.Header().Set(warning.FeaturesHeader, strconv.Itoa(bound.MaxLevel))
 	}
 	err := superseded
 	if err == nil {

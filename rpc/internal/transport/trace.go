@@ -13,7 +13,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/base/spans"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -165,7 +165,7 @@ func (s *callSpan) annotate(caller *guard.Caller, req, res any) {
 
 // annotateExecution records a valid execution id, and returns the tenant and job that it names.
 func (s *callSpan) annotateExecution(id string) (tenant, job string) {
-	identity, err := fsm.ParseExecutionID(id)
+	identity, err := keys.ParseExecutionID(id)
 	if err != nil {
 		return "", ""
 	}

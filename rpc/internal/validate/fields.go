@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	"github.com/carillon-scheduler/carillon/internal/base/truncate"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -59,7 +59,7 @@ func (v *Violations) Job(id, tenant string) JobRef {
 	return JobRef{Tenant: tenant, ID: id}
 }
 
-func (r JobRef) Key() fsm.JobRef { return fsm.JobRef{Tenant: r.Tenant, JobID: r.ID} }
+func (r JobRef) Key() keys.JobRef { return keys.JobRef{Tenant: r.Tenant, JobID: r.ID} }
 
 // LabelFilters validates and translates filters of the form "key=value", or "key" for any value.
 func (v *Violations) LabelFilters(field string, labels []string) (filters []*storagev1.LabelSelector) {
@@ -200,16 +200,16 @@ func SortedPairs(m map[string]string) []*storagev1.KeyValue {
 }
 
 // Execution checks an execution id.
-func (v *Violations) Execution(field, id string) fsm.Identity {
+func (v *Violations) Execution(field, id string) keys.Identity {
 	switch {
 	case id == "":
 		v.Add(field, "is required")
-		return fsm.Identity{}
+		return keys.Identity{}
 	case len(id) > limits.MaxExecutionIDBytes:
 		v.Add(field, "has %d characters; at most %d are allowed", len(id), limits.MaxExecutionIDBytes)
-		return fsm.Identity{}
+		return keys.Identity{}
 	}
-	identity, err := fsm.ParseExecutionID(id)
+	identity, err := keys.ParseExecutionID(id)
 	var names Violations
 	names.Name("", identity.Tenant)
 	names.Name("", identity.JobID)

@@ -5,18 +5,18 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 )
 
 // JournalName checks the name of a journal entry or a signal.
 func (v *Violations) JournalName(field, name string) {
 	switch {
 	case name == "":
-		v.Add(field, "is required: 1 to %d bytes of text", fsm.MaxJournalNameBytes)
+		v.Add(field, "is required: 1 to %d bytes of text", bound.MaxJournalNameBytes)
 	case strings.ContainsFunc(name, unicode.IsControl):
 		v.Add(field, "contains a control character")
 	default:
-		v.Text(field, name, fsm.MaxJournalNameBytes)
+		v.Text(field, name, bound.MaxJournalNameBytes)
 	}
 }
 

@@ -6,7 +6,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
@@ -44,8 +45,8 @@ func (v *Violations) Retry(field string, r *carillonv1.RetryPolicy) *storagev1.R
 	if out.MaxAttempts > limits.MaxAttempts {
 		v.Add(field+".max_attempts", "is %d; it must be %d to %d", out.MaxAttempts, limits.MinAttempts, limits.MaxAttempts)
 	}
-	if out.MaxLost > fsm.MaxLostInARow {
-		v.Add(field+".max_lost", "is %d; it must be 1 to %d", out.MaxLost, fsm.MaxLostInARow)
+	if out.MaxLost > bound.MaxLostInARow {
+		v.Add(field+".max_lost", "is %d; it must be 1 to %d", out.MaxLost, bound.MaxLostInARow)
 	}
 	if f := out.FactorThousandths; f < limits.MinFactor || f > limits.MaxFactor {
 		v.Add(field+".factor_thousandths", "is %d; it must be %d to %d", f, limits.MinFactor, limits.MaxFactor)
@@ -74,14 +75,14 @@ func CompleteRetry(policy *storagev1.RetryPolicy, requested *carillonv1.RetryPol
 	for field := range requested.ProtoReflect().Range {
 		given |= 1 << (field.Number() - 1)
 	}
-	policy.Pinned = given &^ uint32(fsm.OwnRetryFields(policy))
+	policy.Pinned = given &^ uint32(spec.OwnRetryFields(policy))
 }
 
 // WithSafeDefaults returns a copy of the result of Retry in which each omitted setting has today's default.
 func WithSafeDefaults(policy *storagev1.RetryPolicy, requested *carillonv1.RetryPolicy) *storagev1.RetryPolicy {
 	t := &storagev1.Template{Retry: policy.CloneVT(), SafeDefaults: true}
 	CompleteRetry(t.Retry, requested)
-	return fsm.EffectiveRetry(t, nil).CloneVT()
+	return spec.EffectiveRetry(t, nil).CloneVT()
 }
 
 // WithFormerDefaults returns the policy that versions up to 0.5.0 stored for a queue, by which a create that they accepted is recognized.

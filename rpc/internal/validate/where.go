@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/filters"
 	"github.com/carillon-scheduler/carillon/internal/api/taskname"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -104,10 +104,10 @@ func (v *Violations) WhereMayMatch(s *storagev1.Selection, what string, applies 
 		if number == 0 || !applies(state) {
 			continue
 		}
-		if fsm.MayHaveState(s, state) {
+		if filters.MayHaveState(s, state) {
 			return
 		}
-		isPossibleAtAll = isPossibleAtAll || fsm.MayHaveState(timeless, state)
+		isPossibleAtAll = isPossibleAtAll || filters.MayHaveState(timeless, state)
 	}
 	if isPossibleAtAll {
 		v.Add("where.state", "is required to select %s by time", what)

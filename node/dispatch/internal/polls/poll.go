@@ -7,10 +7,9 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/leases"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // Poll is a waiting request. Its leases are fixed once done is closed.
@@ -193,7 +192,7 @@ func (t *Table) Credit(p *Poll, reserved, reservedBytes int, leases []*storagev1
 }
 
 // Adopt gives a poll the leases that an earlier leader of the shard granted to its claim, and releases those that do not fit.
-func (t *Table) Adopt(p *Poll, sh *leases.Shard, found []*storagev1.Execution, now time.Time) {
+func (t *Table) Adopt(p *Poll, sh *ShardLeases, found []*storagev1.Execution, now time.Time) {
 	found = t.leases.Without(sh, found, p.got)
 	n := max(0, min(p.fitting(found), p.remaining()))
 	t.Credit(p, 0, 0, found[:n], now)

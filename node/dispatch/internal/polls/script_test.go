@@ -9,14 +9,14 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/leases"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // TestScripts runs the files in testdata. They concern one queue in one shard.
@@ -24,10 +24,10 @@ func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		now, jobs := time.Unix(1000, 0), 0
 		index := ready.New(ready.Config{MaxReady: 1000})
-		sh := index.AddShard(0, timers.NewIndex(0, now), permits.NewShard())
+		sh := index.AddShard(0, timers.NewIndex(0, now), shares.NewShard())
 		sh.AddDiscovered(nil)
 		sh.Access.IsOpen = true
-		table := New(index, leases.New(func(string, string) uint32 { return 0 }, func() {}), func() {})
+		table := New(index, NewLeaseIndex(func(string, string) uint32 { return 0 }, func() {}), func() {})
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			var out []string
 			num := func(key string) (n int) { d.MaybeScanArgs(t, key, &n); return n }
@@ -39,8 +39,8 @@ func TestScripts(t *testing.T) {
 			case "ready":
 				for range num("n") {
 					jobs++
-					key := fsm.ReadyKey(&storagev1.Execution{JobId: fmt.Sprint(jobs), Template: &storagev1.Template{Queue: "q"}})
-					sh.Add(&fsm.ReadyRef{Key: key, Queue: "q", LeaseBytes: num("bytes")})
+					key := keys.Ready(&storagev1.Execution{JobId: fmt.Sprint(jobs), Template: &storagev1.Template{Queue: "q"}})
+					sh.Add(&result.ReadyRef{Key: key, Queue: "q", LeaseBytes: num("bytes")})
 				}
 			case "plan":
 				now = now.Add(time.Duration(num("after-ms")) * time.Millisecond)

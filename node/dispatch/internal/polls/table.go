@@ -14,9 +14,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/leases"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/tally"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -26,10 +24,10 @@ import (
 type Table struct {
 	// Granted counts all leases granted, and Starts those of the last minute.
 	Granted uint64
-	Starts  tally.Starts
+	Starts  ready.Starts
 
 	index       *ready.Index
-	leases      *leases.Index
+	leases      *LeaseIndex
 	wakePlanner func()
 	// byClaim holds the polls that have not completed. seq is the arrival number of the latest.
 	byClaim  map[string]*Poll
@@ -45,7 +43,7 @@ type Table struct {
 }
 
 // New returns an empty table.
-func New(index *ready.Index, active *leases.Index, wakePlanner func()) *Table {
+func New(index *ready.Index, active *LeaseIndex, wakePlanner func()) *Table {
 	return &Table{
 		index: index, leases: active, wakePlanner: wakePlanner, byClaim: map[string]*Poll{}, mixes: fair.NewMixes(),
 		queues: map[string]*queue{}, peers: map[string]*peer{},

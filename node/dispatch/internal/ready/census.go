@@ -6,8 +6,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/scan"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 )
 
 const (
@@ -56,7 +55,7 @@ type recentRows struct {
 }
 
 // extend adds a step's range. It forgets the earlier steps once they have used half of limit.
-func (r *recentRows) extend(c *scan.Count, limit int) {
+func (r *recentRows) extend(c *CountScan, limit int) {
 	if r.left < limit/2 {
 		*r = recentRows{from: c.From, counted: map[uint64]bool{}, left: limit}
 	}
@@ -97,16 +96,16 @@ func (lvl *Level) count(tenant, key string, n int64) {
 }
 
 // BeginCount starts the next step of the shard's census, which the caller reads without the lock. It returns nil if there is none.
-func (sh *Shard) BeginCount() *scan.Count {
+func (sh *Shard) BeginCount() *CountScan {
 	if sh.census == nil || sh.dropped {
 		return nil
 	}
 	sh.census.changed = map[string]bool{}
-	return &scan.Count{From: sh.census.from, Limit: censusStep}
+	return &CountScan{From: sh.census.from, Limit: censusStep}
 }
 
 // EndCount counts the step's keys, and reports whether the census needs another step.
-func (sh *Shard) EndCount(c *scan.Count) (more bool, err error) {
+func (sh *Shard) EndCount(c *CountScan) (more bool, err error) {
 	shards := max(1, len(sh.ix.shards))
 	sh.census.counted += len(c.Keys)
 	sh.recent.extend(c, max(minRecent, recentLimit/shards))
@@ -144,11 +143,11 @@ func (c *census) endStep(keys [][]byte, end []byte, sh *Shard) [][]byte {
 // addReadyKeys counts ready keys. It decodes only the first of consecutive keys of a flow.
 func (sh *Shard) addReadyKeys(keys [][]byte) error {
 	for len(keys) > 0 {
-		ref, err := fsm.DecodeReady(keys[0])
+		ref, err := query.DecodeReady(keys[0])
 		if err != nil {
 			return err
 		}
-		n, flow := 1, keys[0][:scan.PrefixLen(&ref)]
+		n, flow := 1, keys[0][:prefixLen(&ref)]
 		for n < len(keys) && bytes.HasPrefix(keys[n], flow) {
 			n++
 		}

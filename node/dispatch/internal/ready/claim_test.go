@@ -4,8 +4,9 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -16,13 +17,13 @@ func (m *model) addDue(id string) (timers.Ref, *storagev1.Execution) {
 		Tenant: "t", JobId: id, Incarnation: 1, NominalMs: 1, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
 		Template: &storagev1.Template{Queue: "q", FairnessKey: "k"},
 	}
-	return m.addTimer(fsm.ReadyKey(e)), e
+	return m.addTimer(keys.Ready(e)), e
 }
 
 func TestACancelledPickFreesTheSlotOfItsKey(t *testing.T) {
 	m := newModel(t, 0)
-	limits := map[permits.Name]*storagev1.Limits{permits.Queue("q"): {KeyConcurrency: 2}}
-	m.ix.SetSettings(m.sh, Settings{limits: permits.Read(m, limits)})
+	limits := map[shares.Name]*storagev1.Limits{shares.Queue("q"): {KeyConcurrency: 2}}
+	m.ix.SetSettings(m.sh, Settings{limits: shares.Read(m, limits)})
 	cancelled, _ := m.addDue("a")
 	fired, lease := m.addDue("b")
 	m.addDue("c")
@@ -39,7 +40,7 @@ func TestACancelledPickFreesTheSlotOfItsKey(t *testing.T) {
 
 func TestACensusCountsAPickedDueJobOnce(t *testing.T) {
 	m := newModel(t, 0)
-	m.sh.census = &census{from: []byte{fsm.KindReady}}
+	m.sh.census = &census{from: []byte{keys.KindReady}}
 	m.addDue("a")
 	m.take(m.sh.queues["q"], 1)
 	count := m.sh.BeginCount()
@@ -62,19 +63,19 @@ func TestTheMemoryOfCensusesIsBoundedAndFreed(t *testing.T) {
 	for i := range 3 * censusStep {
 		m.rows[string(readyRef(t, "q", "t", "", fmt.Sprint(i)).Key)] = true
 	}
-	sh := m.ix.AddShard(shards, timers.NewIndex(0, start), permits.NewShard())
-	sh.AddDiscovered([]fsm.ReadyRef{readyRef(t, "q", "t", "", "0")})
+	sh := m.ix.AddShard(shards, timers.NewIndex(0, start), shares.NewShard())
+	sh.AddDiscovered([]result.ReadyRef{readyRef(t, "q", "t", "", "0")})
 	for count := sh.BeginCount(); count != nil; count = sh.BeginCount() {
 		count.Read(m)
 		if _, err := sh.EndCount(count); err != nil || len(sh.recent.counted) > minRecent {
 			t.Fatalf("one of %d shards remembers %d rows; error %v", shards, len(sh.recent.counted), err)
 		}
 	}
-	sh.Apply(&fsm.Effects{})
+	sh.Apply(&result.Effects{})
 	if len(sh.recent.counted) == 0 {
 		t.Error("the counted rows were forgotten before the entry that was in flight had been recorded")
 	}
-	sh.Apply(&fsm.Effects{})
+	sh.Apply(&result.Effects{})
 	if sh.recent.counted != nil || sh.tally().ByKey.All != 3*censusStep {
 		t.Errorf("%d rows were counted, and %d are still remembered", sh.tally().ByKey.All, len(sh.recent.counted))
 	}

@@ -5,7 +5,7 @@ import (
 	"math/bits"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 )
 
@@ -19,7 +19,7 @@ import (
 const overduePicks = 8
 
 // addQueueDeficits marks, in the wants for a queue's limit, the shards that have a deficit or are passed over.
-func (lm *Limiter) addQueueDeficits(q *Queue, wants []permits.Want) {
+func (lm *Limiter) addQueueDeficits(q *Queue, wants []shares.Want) {
 	var waiting []*shardQueue
 	var waits uint16
 	for _, sh := range lm.ix.shards {
@@ -41,13 +41,13 @@ func (lm *Limiter) addQueueDeficits(q *Queue, wants []permits.Want) {
 		passed, inDeficit = passedOver(waiting, rank), nil
 	}
 	// Concurrency may take long to free up, and the rate must not sit unused meanwhile.
-	lacksRate := slices.ContainsFunc(throttled, func(sq *shardQueue) bool { return sq.shard.permits.HasConcurrency(permits.Queue(q.name)) })
+	lacksRate := slices.ContainsFunc(throttled, func(sq *shardQueue) bool { return sq.shard.permits.HasConcurrency(shares.Queue(q.name)) })
 	for i := range wants {
 		w := &wants[i]
 		w.PassedOver, w.OwedConcurrency = hasShard(passed, w.Shard), hasShard(inDeficit, w.Shard)
 		w.OwedParts = w.OwedConcurrency && lacksRate
 	}
-	permits.AdjustAges(wants, q.timeSlice.LastEnd(q.order.Picks(), lm.cfg.NowMS()), priorities-1-rank)
+	shares.AdjustAges(wants, q.timeSlice.LastEnd(q.order.Picks(), lm.cfg.NowMS()), priorities-1-rank)
 }
 
 func hasShard(all []*shardQueue, shard uint32) bool {
@@ -96,7 +96,7 @@ type tenantInLevel struct {
 
 // addTenantDeficits is the equivalent of addQueueDeficits for a tenant's rate. Each of the tenant's queues that has
 // workers marks the shards that hold its next pick, so that no queue keeps the rate from another queue's shards.
-func (lm *Limiter) addTenantDeficits(tenant string, wants []permits.Want) {
+func (lm *Limiter) addTenantDeficits(tenant string, wants []shares.Want) {
 	now, waiting := lm.cfg.Clock(), map[*Queue][]tenantInLevel{}
 	for _, sh := range lm.ix.shards {
 		for t, lvl := range sh.throttled.rated[tenant] {
@@ -111,7 +111,7 @@ func (lm *Limiter) addTenantDeficits(tenant string, wants []permits.Want) {
 			inDeficit[t.level.sq.shard.id] = true
 		}
 	}
-	if !slices.ContainsFunc(wants, func(w permits.Want) bool { return w.Parts && !inDeficit[w.Shard] }) {
+	if !slices.ContainsFunc(wants, func(w shares.Want) bool { return w.Parts && !inDeficit[w.Shard] }) {
 		return
 	}
 	for i := range wants {
@@ -168,7 +168,7 @@ func passedOver(waiting []*shardQueue, rank int) (next []*shardQueue) {
 		case first < epoch:
 			epoch, permitted, next = first, false, nil
 		}
-		permitted = permitted || sq.shard.permits.HasPermits(permits.Queue(sq.queue.name))
+		permitted = permitted || sq.shard.permits.HasPermits(shares.Queue(sq.queue.name))
 		next = append(next, sq)
 	}
 	if permitted {

@@ -5,23 +5,23 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // Wants returns every shard's demand for each limit that throttles at least one of them.
-func (lm *Limiter) Wants(now time.Time) (wants []permits.Want) {
-	starved := map[permits.Name]bool{}
+func (lm *Limiter) Wants(now time.Time) (wants []shares.Want) {
+	starved := map[shares.Name]bool{}
 	for _, sh := range lm.ix.shards {
 		for sq := range sh.throttled.queues {
 			if q := sq.queue; sq.has != 0 && (q.workers.HasWorkers(now) || now.Sub(q.throttledAt) < timing.UnattendedFor) {
-				starved[permits.Queue(q.name)] = true
+				starved[shares.Queue(q.name)] = true
 			}
 		}
 		for t := range sh.throttled.tenants {
 			if len(t.offers) > 0 {
-				starved[permits.Tenant(t.name)] = true
+				starved[shares.Tenant(t.name)] = true
 			}
 		}
 	}
@@ -46,7 +46,7 @@ func (lm *Limiter) Wants(now time.Time) (wants []permits.Want) {
 }
 
 // demand returns the shard's demand for a limit. tenants is the result of waitingTenants for the shard.
-func (sh *Shard) demand(name permits.Name, tenants map[string]int64) permits.Want {
+func (sh *Shard) demand(name shares.Name, tenants map[string]int64) shares.Want {
 	waiting, oldestMS := int64(0), int64(math.MaxInt64)
 	if name.Of == storagev1.LimitOf_LIMIT_OF_TENANT {
 		if sinceMS, waits := tenants[name.Name]; waits {
@@ -67,7 +67,7 @@ func (sh *Shard) demand(name permits.Name, tenants map[string]int64) permits.Wan
 
 // waitingTenants returns the due time of the next execution of each starved tenant that could use rate in the
 // shard, whether it is throttled there or only waiting to be picked.
-func (lm *Limiter) waitingTenants(sh *Shard, starved map[permits.Name]bool) map[string]int64 {
+func (lm *Limiter) waitingTenants(sh *Shard, starved map[shares.Name]bool) map[string]int64 {
 	waiting := map[string]int64{}
 	for t := range sh.throttled.tenants {
 		if len(t.offers) > 0 {
@@ -80,7 +80,7 @@ func (lm *Limiter) waitingTenants(sh *Shard, starved map[permits.Name]bool) map[
 		}
 		for lvl := range sq.allLevels {
 			for _, t := range lvl.offers {
-				if starved[permits.Tenant(t.name)] {
+				if starved[shares.Tenant(t.name)] {
 					keepLeast(waiting, t.name, t.Oldest().DueMS)
 				}
 			}
@@ -109,7 +109,7 @@ func (sh *Shard) waitsForQueue(tenant string) bool {
 
 // couldStart reports whether a shardQueue has both workers and unused permits.
 func (lm *Limiter) couldStart(sq *shardQueue) bool {
-	name := permits.Queue(sq.queue.name)
+	name := shares.Queue(sq.queue.name)
 	if l := sq.shard.permits.Limits(name); l != nil {
 		if left, _ := sq.shard.permits.Available(name, l, lm.cfg.NowMS()); left <= 0 {
 			return false

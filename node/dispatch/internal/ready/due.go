@@ -1,8 +1,7 @@
 package ready
 
 import (
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/tally"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 )
 
@@ -37,7 +36,7 @@ func (sh *Shard) SyncDue() {
 }
 
 // tally returns the shard's counts by tenant and key, after adding the latest changes to its due timers.
-func (sh *Shard) tally() *tally.Backlog {
+func (sh *Shard) tally() *Backlog {
 	sh.timers.Tally(func(f *timers.Flow, added int) { sh.waiting.Add(f.Queue, f.Tenant, f.FairnessKey, int64(added)) })
 	return &sh.waiting
 }
@@ -60,14 +59,14 @@ func (lvl *Level) updateDue(due *timers.Flow) {
 
 // mayPause reports whether a pause could apply to a due job. Its timer must then fire, because that is how a recurring job comes under the
 // pause's catch-up policy.
-func (s *Settings) mayPause(f *timers.Flow, kind fsm.TimerKind) bool {
+func (s *Settings) mayPause(f *timers.Flow, kind keys.TimerKind) bool {
 	return s.pausedQueues[f.Queue] || s.pausedTenants[f.Tenant] ||
-		kind == fsm.TimerRecurring && (s.ruleTenants[""] || s.ruleTenants[f.Tenant])
+		kind == keys.TimerRecurring && (s.ruleTenants[""] || s.ruleTenants[f.Tenant])
 }
 
 // firePaused must be called after a shard's pauses change.
 func (sh *Shard) firePaused() {
-	sh.timers.Expedite(func(f *timers.Flow, kind fsm.TimerKind) bool {
-		return kind == fsm.TimerRecurring && sh.settings.mayPause(f, kind)
+	sh.timers.Expedite(func(f *timers.Flow, kind keys.TimerKind) bool {
+		return kind == keys.TimerRecurring && sh.settings.mayPause(f, kind)
 	})
 }

@@ -4,15 +4,17 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // addOf makes one more execution ready.
-func (m *model) addOf(tenant, key string) fsm.ReadyRef {
+func (m *model) addOf(tenant, key string) result.ReadyRef {
 	m.next++
-	ref, err := fsm.DecodeReady(fsm.ReadyKey(&storagev1.Execution{
+	ref, err := query.DecodeReady(keys.Ready(&storagev1.Execution{
 		Tenant: tenant, JobId: fmt.Sprint(m.next), Incarnation: 1, NominalMs: m.next, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
 		Template: &storagev1.Template{Queue: "q", FairnessKey: key},
 	}))
@@ -27,7 +29,7 @@ func (m *model) addOf(tenant, key string) fsm.ReadyRef {
 // A tenant that was held back, and waits for a load without a flow, goes with its level: it is not settled later.
 func TestAThrottledTenantWithoutFlowsIsRemovedOnce(t *testing.T) {
 	m := newModel(t, 0)
-	m.sh.permits.Load(permits.Read(m, map[permits.Name]*storagev1.Limits{permits.Tenant("t"): {Era: 1, Concurrency: 1}}))
+	m.sh.permits.Load(shares.Read(m, map[shares.Name]*storagev1.Limits{shares.Tenant("t"): {Era: 1, Concurrency: 1}}))
 	m.addOf("t", "k")
 	b := m.sh.levelFor("q", rankOf(0))
 	b.evictBlocked(b.tenants["t"].offers.First())

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/scan"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 )
 
@@ -16,7 +15,7 @@ type flow struct {
 	// name is the fairness key.
 	name string
 	// rows holds the first ready rows. more means that storage may have others, at or after from.
-	rows []scan.Row
+	rows []scannedRow
 	more bool
 	from []byte
 	// due holds the due timers, and may be nil.
@@ -61,7 +60,7 @@ func (f *flow) find(key []byte) (at int, ok bool) {
 	if n := len(f.rows); n > 0 && bytes.Compare(f.rows[n-1].Key, key) < 0 {
 		return n, false
 	}
-	return slices.BinarySearchFunc(f.rows, key, func(r scan.Row, key []byte) int { return bytes.Compare(r.Key, key) })
+	return slices.BinarySearchFunc(f.rows, key, func(r scannedRow, key []byte) int { return bytes.Compare(r.Key, key) })
 }
 
 // oldestMS returns the earliest time from which the age of an execution in memory counts, if that is before limitMS. Otherwise it

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 )
 
@@ -56,14 +56,14 @@ type Index struct {
 // New returns an index without shards.
 func New(cfg Config) *Index {
 	ix := &Index{cfg: cfg, queues: map[string]*Queue{}, budget: memoryBudget{size: cfg.MaxReady}}
-	ix.Limiter = Limiter{ix: ix, cfg: &ix.cfg, reserved: permits.Reservations{}}
+	ix.Limiter = Limiter{ix: ix, cfg: &ix.cfg, reserved: shares.Reservations{}}
 	ix.Picker = Picker{limiter: &ix.Limiter}
 	ix.Loader = Loader{cfg: &ix.cfg, budget: &ix.budget, levels: ix.allLevels}
 	return ix
 }
 
 // AddShard adds a shard. Loading it takes SetSettings, AddDiscovered, scans of its levels, and Serve.
-func (ix *Index) AddShard(id uint32, t *timers.Index, p *permits.Shard) *Shard {
+func (ix *Index) AddShard(id uint32, t *timers.Index, p *shares.Shard) *Shard {
 	sh := &Shard{ix: ix, id: id, timers: t, permits: p, queues: map[string]*shardQueue{}, throttled: newThrottled()}
 	ix.shards = append(ix.shards, sh)
 	slices.SortFunc(ix.shards, func(a, b *Shard) int { return cmp.Compare(a.id, b.id) })

@@ -4,10 +4,8 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/scan"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/tally"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 )
 
@@ -71,14 +69,14 @@ func (s *lowSet[T]) set(e T, isLow *bool, low bool) {
 
 // entry is a row together with its tenant and flow. The flow is identified by the first prefix bytes of the key.
 type entry struct {
-	scan.Row
+	scannedRow
 	prefix int
 	tenant string
 }
 
 func (e *entry) flow() []byte { return e.Key[:e.prefix] }
 
-func entryOf(ref *fsm.ReadyRef) entry { return entry{scan.RowOf(ref), scan.PrefixLen(ref), ref.Tenant} }
+func entryOf(ref *result.ReadyRef) entry { return entry{scannedRowOf(ref), prefixLen(ref), ref.Tenant} }
 
 // Shard returns the id of the level's shard.
 func (lvl *Level) Shard() uint32 { return lvl.sq.shard.id }
@@ -106,7 +104,7 @@ func (lvl *Level) insert(e entry) {
 	if found {
 		return
 	}
-	f.rows = slices.Insert(f.rows, at, e.Row)
+	f.rows = slices.Insert(f.rows, at, e.scannedRow)
 	lvl.sq.largest = max(lvl.sq.largest, e.LeaseBytes)
 	lvl.countRows(1)
 	if budget := &lvl.ix.budget; len(f.rows) > budget.keyLimit(f) || budget.crowded() {
@@ -183,7 +181,7 @@ func (lvl *Level) dropIfEmpty() {
 		delete(sq.shard.queues, sq.queue.name)
 		if len(sq.shard.queues) == 0 {
 			sq.shard.timers.Tally(func(*timers.Flow, int) {})
-			sq.shard.waiting = tally.Backlog{} // discard any drift in the tally
+			sq.shard.waiting = Backlog{} // discard any drift in the tally
 			sq.shard.undercounted, sq.shard.recent = false, recentRows{}
 		}
 		lvl.ix.Release(sq.queue)

@@ -3,8 +3,6 @@ package ready
 import (
 	"bytes"
 	"slices"
-
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/scan"
 )
 
 // missedLimit bounds the number of newly ready executions that are buffered during a load. Tests lower it.
@@ -28,7 +26,7 @@ func (m *missed[T]) add(v T) {
 // Load is one scan of a level, and what has changed in the level since it began. Loader.Begin prepares it, the caller runs Scan without
 // the lock, and Loader.End merges the results.
 type Load struct {
-	Scan scan.Level
+	Scan levelScan
 
 	level *Level
 	// known has the tenants of Scan.Known, by name.
@@ -79,9 +77,9 @@ func (ld *Loader) Begin(lvl *Level) *Load {
 		lvl.dropIfEmpty()
 		return nil
 	}
-	l := &Load{level: lvl, known: map[string]*tenantFlows{}, gone: map[string]bool{}, Scan: scan.Level{
+	l := &Load{level: lvl, known: map[string]*tenantFlows{}, gone: map[string]bool{}, Scan: levelScan{
 		Prefix: lvl.prefix, NowMS: ld.cfg.NowMS(), PausedTenants: lvl.sq.shard.settings.pausedTenants,
-		Capacity:     max(scan.TenantCost, min(loadChunk, budget.size/8, budget.size-budget.used)),
+		Capacity:     max(tenantCost, min(loadChunk, budget.size/8, budget.size-budget.used)),
 		FlowCapacity: budget.flowPool().capacity(0, 0), KeyCapacity: budget.flowLimit(),
 	}}
 	lvl.load = l
@@ -89,7 +87,7 @@ func (ld *Loader) Begin(lvl *Level) *Load {
 	// Capacity may have shrunk since a flow was marked low, so always allow at least one more key.
 	for f := range lvl.lowFlows {
 		f.changed = false
-		run := scan.Run{Prefix: f.prefix, From: f.from, Loaded: len(f.rows), Capacity: max(1, budget.keyLimit(f)-len(f.rows))}
+		run := RunScan{Prefix: f.prefix, From: f.from, Loaded: len(f.rows), Capacity: max(1, budget.keyLimit(f)-len(f.rows))}
 		l.Scan.Refills = append(l.Scan.Refills, run)
 	}
 	return l
@@ -119,7 +117,7 @@ func (l *Load) planWalks(budget *memoryBudget) {
 	for t := range lvl.lowTenants {
 		w := t.unloaded.begin(s.NowMS, max(1, budget.flowCapacity(lvl, t))) // it may have shrunk since the tenant was marked low
 		l.known[t.name], starts[t] = t, w.Start
-		s.Known = append(s.Known, scan.Visit{Walk: w, Tenant: t.name, Prefix: lvl.tenantPrefix(t.name), Loaded: t.flows})
+		s.Known = append(s.Known, scanVisit{rowWalk: w, Tenant: t.name, Prefix: lvl.tenantPrefix(t.name), Loaded: t.flows})
 	}
 	for prefix, f := range lvl.flows {
 		if f.tenant.low && prefix >= starts[f.tenant] {
@@ -194,12 +192,12 @@ func (l *Load) mergeTenants(incomplete bool) {
 }
 
 // mergeFlows adds the flows that a visit found, as far as memory allows.
-func (l *Load) mergeFlows(t *tenantFlows, v *scan.Visit, incomplete bool) {
+func (l *Load) mergeFlows(t *tenantFlows, v *scanVisit, incomplete bool) {
 	lvl := l.level
 	t.flows++ // pin the tenant, so that a flow whose keys are all gone does not remove it
 	for i := range v.Runs {
 		run := &v.Runs[i]
-		if lvl.ix.budget.free() < scan.FlowCost {
+		if lvl.ix.budget.free() < flowCost {
 			v.Resume = run.Prefix
 			break
 		}
@@ -208,13 +206,13 @@ func (l *Load) mergeFlows(t *tenantFlows, v *scan.Visit, incomplete bool) {
 		l.mergeRun(f, run, incomplete)
 	}
 	t.flows--
-	t.unloaded.conclude(&v.Walk, incomplete)
+	t.unloaded.conclude(&v.rowWalk, incomplete)
 	lvl.updateTenant(t)
 }
 
 // mergeRun adds a run's keys to its flow, as far as memory allows, unless the flow changed during the scan. If the scan
 // is incomplete, other keys may belong before or between them, so they are discarded and read again.
-func (l *Load) mergeRun(f *flow, run *scan.Run, incomplete bool) {
+func (l *Load) mergeRun(f *flow, run *RunScan, incomplete bool) {
 	lvl := l.level
 	defer lvl.updateFlow(f)
 	if incomplete || !f.more || f.changed || !bytes.Equal(f.from, run.From) {

@@ -1,7 +1,5 @@
 package ready
 
-import "github.com/carillon-scheduler/carillon/node/dispatch/internal/scan"
-
 // Memory holds only the front of the ready rows: some tenants of each level, some flows of each of those tenants,
 // and some keys of each of those flows. Each tenant, flow and key counts as one toward Config.MaxReady. Keys get half
 // of the budget. Tenants and flows each get a pool of one eighth, and all of them are loaded as long as the pool lasts.
@@ -38,7 +36,7 @@ type memoryBudget struct {
 func (mb *memoryBudget) crowded() bool { return mb.used > mb.size/4*3 }
 
 // full reports whether there is too little memory left to start a load.
-func (mb *memoryBudget) full() bool { return mb.used > mb.size-scan.TenantCost }
+func (mb *memoryBudget) full() bool { return mb.used > mb.size-tenantCost }
 
 // free returns how many more keys, flows and tenants fit.
 func (mb *memoryBudget) free() int { return max(0, mb.size-mb.used) }

@@ -11,10 +11,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/scan"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -72,7 +74,7 @@ func newModel(t testing.TB, seed uint64) *model {
 var start = time.Unix(1000, 0)
 
 func (m *model) addShard(id uint32) *Shard {
-	sh := m.ix.AddShard(id, timers.NewIndex(0, start), permits.NewShard())
+	sh := m.ix.AddShard(id, timers.NewIndex(0, start), shares.NewShard())
 	sh.timers.Limits = timers.Limits{Waiting: math.MaxInt32 / 1000, Urgent: math.MaxInt32}
 	sh.AddDiscovered(nil)
 	sh.Serve()
@@ -224,27 +226,27 @@ func (m *model) checkOrder(p *pick) {
 // addTimer makes a job due that would get the given ready key.
 func (m *model) addTimer(readyKey []byte) timers.Ref {
 	e := executionAt(m.t, readyKey)
-	timer, _ := m.sh.timers.Expect(fsm.JobKey(e.Tenant, e.JobId), e.NominalMs, fsm.TimerWork{ReadyKey: readyKey, CanWait: true}, start)
+	timer, _ := m.sh.timers.Expect(keys.Job(e.Tenant, e.JobId), e.NominalMs, rows.TimerWork{ReadyKey: readyKey, CanWait: true}, start)
 	m.due[timer] = string(readyKey)
 	m.sh.Admit()
 	return timer
 }
 
 // removeTimer removes a timer, as an entry that also writes the given rows does.
-func (m *model) removeTimer(timer timers.Ref, rows ...fsm.ReadyRef) {
+func (m *model) removeTimer(timer timers.Ref, rows ...result.ReadyRef) {
 	delete(m.due, timer)
 	m.sh.timers.Remove(timer)
 	for _, ref := range rows {
 		m.rows[string(ref.Key)] = true
 	}
-	m.sh.Apply(&fsm.Effects{Ready: rows})
+	m.sh.Apply(&result.Effects{Ready: rows})
 }
 
 // fireSomeTimer turns a timer into a ready row, or deletes it.
 func (m *model) fireSomeTimer() {
 	all := slices.SortedFunc(maps.Keys(m.due), func(a, b timers.Ref) int { return strings.Compare(m.due[a], m.due[b]) })
 	timer := all[m.random.IntN(len(all))]
-	ref, err := fsm.DecodeReady([]byte(m.due[timer]))
+	ref, err := query.DecodeReady([]byte(m.due[timer]))
 	switch {
 	case err != nil:
 		m.t.Fatal(err)
@@ -298,7 +300,7 @@ func (m *model) change() {
 	m.check(what)
 }
 
-func (m *model) newRef() fsm.ReadyRef {
+func (m *model) newRef() result.ReadyRef {
 	m.next++
 	nominal := m.next
 	if m.random.IntN(4) == 0 {
@@ -308,7 +310,7 @@ func (m *model) newRef() fsm.ReadyRef {
 	if m.random.IntN(3) == 0 {
 		fairness = m.random.IntN(100)
 	}
-	ref, err := fsm.DecodeReady(fsm.ReadyKey(&storagev1.Execution{
+	ref, err := query.DecodeReady(keys.Ready(&storagev1.Execution{
 		Tenant: fmt.Sprint("t", m.random.IntN([]int{2, 2, 2, 5, 12, 30, 100}[m.seed%7])), JobId: fmt.Sprint(m.next), Incarnation: 1, NominalMs: nominal,
 		Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
 		Template: &storagev1.Template{
@@ -355,11 +357,11 @@ func (m *model) land() {
 
 // executionAt is an execution whose ready key is key.
 func executionAt(t testing.TB, key []byte) *storagev1.Execution {
-	ref, err := fsm.DecodeReady(key)
+	ref, err := query.DecodeReady(key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	rest := key[scan.PrefixLen(&ref)+8:]
+	rest := key[prefixLen(&ref)+8:]
 	return &storagev1.Execution{
 		Tenant: ref.Tenant, JobId: string(rest[:bytes.IndexByte(rest, 0)]), Incarnation: 1, NominalMs: ref.NominalMS,
 		Kind:     storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
@@ -434,7 +436,7 @@ func (m *model) checkLevel(after string, b *Level) {
 		if s.low {
 			low++
 		}
-		sorted := slices.IsSortedFunc(s.rows, func(x, y scan.Row) int { return bytes.Compare(x.Key, y.Key) })
+		sorted := slices.IsSortedFunc(s.rows, func(x, y scannedRow) int { return bytes.Compare(x.Key, y.Key) })
 		mustOffer := len(s.rows) > 0 || jobs > 0 && !s.more
 		if prefix != s.prefix || !sorted || mustOffer && !s.IsOffered() || s.IsOffered() != slices.Contains(s.tenant.offers, s) {
 			m.t.Fatalf("seed %d, after %s: flow %q is out of order", m.seed, after, prefix)
@@ -453,14 +455,14 @@ func (m *model) checkLevel(after string, b *Level) {
 
 // isTimerKnown reports whether the flow of a due timer is in memory, or would be found.
 func isTimerKnown(sh *Shard, readyKey []byte) bool {
-	ref, _ := fsm.DecodeReady(readyKey)
+	ref, _ := query.DecodeReady(readyKey)
 	lvl := sh.levelOf(ref.Queue, rankOf(ref.Priority))
-	return lvl != nil && lvl.flows[string(readyKey[:scan.PrefixLen(&ref)])] != nil || whereIs(sh, readyKey) != ""
+	return lvl != nil && lvl.flows[string(readyKey[:prefixLen(&ref)])] != nil || whereIs(sh, readyKey) != ""
 }
 
 // whereIs says how a row would be found, "" if it would not.
 func whereIs(sh *Shard, key []byte) string {
-	ref, err := fsm.DecodeReady(key)
+	ref, err := query.DecodeReady(key)
 	if err != nil {
 		return ""
 	}
@@ -488,9 +490,9 @@ func whereIs(sh *Shard, key []byte) string {
 }
 
 // readyRef is an execution of priority 0 that is ready.
-func readyRef(t *testing.T, queue, tenant, key, id string) fsm.ReadyRef {
+func readyRef(t *testing.T, queue, tenant, key, id string) result.ReadyRef {
 	t.Helper()
-	ref, err := fsm.DecodeReady(fsm.ReadyKey(&storagev1.Execution{
+	ref, err := query.DecodeReady(keys.Ready(&storagev1.Execution{
 		Tenant: tenant, JobId: id, Incarnation: 1, NominalMs: 1, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
 		Template: &storagev1.Template{Queue: queue, FairnessKey: key},
 	}))
@@ -500,7 +502,7 @@ func readyRef(t *testing.T, queue, tenant, key, id string) fsm.ReadyRef {
 	return ref
 }
 
-func (m *model) add(ref fsm.ReadyRef) {
+func (m *model) add(ref result.ReadyRef) {
 	m.rows[string(ref.Key)] = true
 	m.sh.Add(&ref)
 }

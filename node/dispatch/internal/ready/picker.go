@@ -4,9 +4,8 @@ import (
 	"math/bits"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/scan"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -49,8 +48,8 @@ func (p *Picker) takeFirst(c *Claim, lvl *Level, likely int) (leaseBytes int) {
 		t.Key = c.copyKey(sh.timers.Key(t.timer), likely)
 		lvl.countExecutions(-1)
 	} else {
-		t.Row, t.prefix = f.rows[0], len(f.prefix)
-		f.rows[0] = scan.Row{}
+		t.scannedRow, t.prefix = f.rows[0], len(f.prefix)
+		f.rows[0] = scannedRow{}
 		f.rows = f.rows[1:]
 		lvl.countRows(-1)
 	}
@@ -151,7 +150,7 @@ func (p *Picker) Claimed(c *Claim, leases []*storagev1.Execution) {
 	leased := map[string]bool{}
 	if skipped > 0 {
 		for _, e := range leases {
-			leased[string(fsm.ReadyKey(e))] = true
+			leased[string(keys.Ready(e))] = true
 		}
 	}
 	for i := range c.picks {

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
 )
 
 // Workers is what the index knows about the polls of a queue. Package polls implements it.
@@ -33,7 +33,7 @@ type Queue struct {
 	// throttledAt is when the queue's limits last throttled it, by Config.Clock. It is zero if they never have.
 	throttledAt time.Time
 	// timeSlice tracks this leader's position among the leaders that compete for the queue's permits.
-	timeSlice permits.TimeSlice
+	timeSlice shares.TimeSlice
 	// offers lists the shardQueues that offer work.
 	offers []*shardQueue
 	// heads is the sum of Level.executions.

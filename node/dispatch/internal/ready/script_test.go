@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -44,8 +44,8 @@ func TestScripts(t *testing.T) {
 			case "settings":
 				var paused string
 				d.MaybeScanArgs(t, "paused", &paused)
-				limits := map[permits.Name]*storagev1.Limits{permits.Queue("q"): {KeyConcurrency: uint32(num("key-concurrency"))}}
-				m.ix.SetSettings(m.sh, Settings{pausedTenants: map[string]bool{paused: true}, limits: permits.Read(m, limits)})
+				limits := map[shares.Name]*storagev1.Limits{shares.Queue("q"): {KeyConcurrency: uint32(num("key-concurrency"))}}
+				m.ix.SetSettings(m.sh, Settings{pausedTenants: map[string]bool{paused: true}, limits: shares.Read(m, limits)})
 				m.rest()
 			case "state":
 				return fmt.Sprintf("ready=%d offered=%d", m.sh.tally().ByKey.All, q.Available())

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"maps"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -18,60 +20,60 @@ type Settings struct {
 	ruleTenants map[string]bool
 	shares      map[string]fair.Shares
 	weights     map[string]uint32
-	limits      permits.Stored
+	limits      shares.Stored
 }
 
 // ReadSettings reads a shard's settings.
-func ReadSettings(rows fsm.Reader) (Settings, error) {
+func ReadSettings(rows rows.Reader) (Settings, error) {
 	loaded := Settings{
 		pausedQueues: map[string]bool{}, pausedTenants: map[string]bool{}, ruleTenants: map[string]bool{},
 		shares: map[string]fair.Shares{}, weights: map[string]uint32{},
 	}
-	limits := map[permits.Name]*storagev1.Limits{}
+	limits := map[shares.Name]*storagev1.Limits{}
 	var err error
-	scanSettings(rows, fsm.QueueKey(""), func(value []byte) {
+	scanSettings(rows, keys.Queue(""), func(value []byte) {
 		var s storagev1.QueueSettings
-		if err = cmp.Or(err, s.UnmarshalVT(value)); fsm.QueuePaused(&s) {
+		if err = cmp.Or(err, s.UnmarshalVT(value)); settings.QueuePaused(&s) {
 			loaded.pausedQueues[s.Name] = true
 		}
 		if shares, ok := fair.SharesFrom(s.Shares); ok && !s.Deleted {
 			loaded.shares[s.Name] = shares
 		}
-		if l := fsm.QueueLimits(&s); l != nil {
-			limits[permits.Queue(s.Name)] = l
+		if l := settings.QueueLimits(&s); l != nil {
+			limits[shares.Queue(s.Name)] = l
 		}
 	})
-	scanSettings(rows, fsm.TenantKey(""), func(value []byte) {
+	scanSettings(rows, keys.Tenant(""), func(value []byte) {
 		var s storagev1.TenantSettings
-		if err = cmp.Or(err, s.UnmarshalVT(value)); fsm.TenantPaused(&s) {
+		if err = cmp.Or(err, s.UnmarshalVT(value)); settings.TenantPaused(&s) {
 			loaded.pausedTenants[s.Name] = true
 		}
 		if s.Weight > 1 && !s.Deleted {
 			loaded.weights[s.Name] = s.Weight
 		}
-		if l := fsm.TenantLimits(&s); l != nil {
-			limits[permits.Tenant(s.Name)] = l
+		if l := settings.TenantLimits(&s); l != nil {
+			limits[shares.Tenant(s.Name)] = l
 		}
 	})
-	scanSettings(rows, fsm.PauseRuleKey(""), func(value []byte) {
+	scanSettings(rows, keys.PauseRule(""), func(value []byte) {
 		var r storagev1.PauseRule
 		if err = cmp.Or(err, r.UnmarshalVT(value)); !r.Deleted && !r.Pause.GetOver() {
 			loaded.ruleTenants[r.Tenant] = true
 		}
 	})
-	loaded.limits = permits.Read(rows, limits)
+	loaded.limits = shares.Read(rows, limits)
 	return loaded, err
 }
 
 // IsRestricted reports whether a tenant is paused or has a limit.
 func (sh *Shard) IsRestricted(tenant string) bool {
-	return sh.settings.pausedTenants[tenant] || sh.permits.Limits(permits.Tenant(tenant)) != nil
+	return sh.settings.pausedTenants[tenant] || sh.permits.Limits(shares.Tenant(tenant)) != nil
 }
 
 // scanSettings calls fn for each settings row of one kind. unnamed is that kind's key for the empty name.
-func scanSettings(rows fsm.Reader, unnamed []byte, fn func(value []byte)) {
+func scanSettings(rows rows.Reader, unnamed []byte, fn func(value []byte)) {
 	prefix := unnamed[:len(unnamed)-1]
-	rows.Scan(prefix, fsm.PrefixEnd(prefix), func(_, value []byte) bool {
+	rows.Scan(prefix, keys.PrefixEnd(prefix), func(_, value []byte) bool {
 		fn(value)
 		return true
 	})

@@ -5,10 +5,10 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/scan"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/tally"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 )
 
@@ -20,7 +20,7 @@ type Shard struct {
 	ix        *Index
 	id        uint32
 	timers    *timers.Index
-	permits   *permits.Shard
+	permits   *shares.Shard
 	settings  Settings
 	queues    map[string]*shardQueue
 	throttled throttled
@@ -29,25 +29,25 @@ type Shard struct {
 	// A shard is discovered once all levels with rows have been found, serving once it is loaded, and finally dropped.
 	discovered, serving, dropped bool
 	// missed buffers the executions that become ready before it is discovered.
-	missed missed[fsm.ReadyRef]
+	missed missed[result.ReadyRef]
 	// waiting counts the ready executions and due jobs; read it with tally. census is nil unless it is still counting, and undercounted
 	// means that it stopped early.
-	waiting      tally.Backlog
+	waiting      Backlog
 	census       *census
 	recent       recentRows
 	undercounted bool
 }
 
-// AddDiscovered creates the levels that scan.Discover found. It returns false if too many executions became ready during the
+// AddDiscovered creates the levels that DiscoverScan found. It returns false if too many executions became ready during the
 // scan, which must then be repeated.
-func (sh *Shard) AddDiscovered(found []fsm.ReadyRef) bool {
+func (sh *Shard) AddDiscovered(found []result.ReadyRef) bool {
 	for i := range found {
 		lvl := sh.levelFor(found[i].Queue, rankOf(found[i].Priority))
 		lvl.unloaded.add(lvl.prefix, lvl.isLoading())
 	}
 	missed := sh.missed
 	if len(found)+len(missed.list) > 0 { // a missed execution may have been removed since
-		sh.census = &census{from: []byte{fsm.KindReady}}
+		sh.census = &census{from: []byte{keys.KindReady}}
 	}
 	sh.missed.list, sh.missed.over = nil, false
 	if missed.over {
@@ -70,7 +70,7 @@ func (sh *Shard) Serve() {
 
 // Apply records the ready rows that a log entry has written and removed. The entry's changes to timers must already be in the timer
 // index. They take effect in between, so that a flow stays in memory while its timers become rows.
-func (sh *Shard) Apply(effects *fsm.Effects) {
+func (sh *Shard) Apply(effects *result.Effects) {
 	sh.recent.countEntry()
 	for i := range effects.Ready {
 		sh.Add(&effects.Ready[i])
@@ -82,7 +82,7 @@ func (sh *Shard) Apply(effects *fsm.Effects) {
 }
 
 // Add records an execution that became ready.
-func (sh *Shard) Add(ref *fsm.ReadyRef) {
+func (sh *Shard) Add(ref *result.ReadyRef) {
 	if !sh.discovered {
 		sh.missed.add(*ref)
 		return
@@ -96,7 +96,7 @@ func (sh *Shard) Add(ref *fsm.ReadyRef) {
 
 // remove removes an execution that stopped being ready other than by one of this dispatcher's claims.
 func (sh *Shard) remove(key []byte) {
-	ref, err := fsm.DecodeReady(key)
+	ref, err := query.DecodeReady(key)
 	if err != nil {
 		sh.ix.cfg.Logger.Error("effects hold a malformed ready key", "shard", sh.id, "err", err)
 		return
@@ -106,7 +106,7 @@ func (sh *Shard) remove(key []byte) {
 		if isCounted {
 			lvl.count(ref.Tenant, ref.FairnessKey, -1)
 		}
-		lvl.remove(key, scan.PrefixLen(&ref))
+		lvl.remove(key, prefixLen(&ref))
 	}
 }
 
@@ -126,7 +126,7 @@ func (sh *Shard) levelFor(queue string, rank int) *Level {
 		sh.queues[queue] = sq
 	}
 	if sq.levels[rank] == nil {
-		prefix := string(fsm.ReadyPriorityPrefix(queue, priorityOf(rank)))
+		prefix := string(keys.ReadyPriorityPrefix(queue, priorityOf(rank)))
 		sq.levels[rank] = &Level{ix: sh.ix, sq: sq, rank: rank, prefix: prefix, flows: map[string]*flow{}, tenants: map[string]*tenantFlows{}}
 		sh.ix.budget.levels++
 	}

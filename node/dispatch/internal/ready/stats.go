@@ -4,7 +4,6 @@ import (
 	"math"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/tally"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	"github.com/carillon-scheduler/carillon/node/internal/backlog"
 )
@@ -15,7 +14,7 @@ func (ix *Index) Stats() (inMemory int, passedOver uint64) {
 }
 
 // Backlog returns the shard's tallies, and whether the census has counted all of its rows.
-func (sh *Shard) Backlog() (_ *tally.Backlog, isCounted bool) {
+func (sh *Shard) Backlog() (_ *Backlog, isCounted bool) {
 	return sh.tally(), sh.serving && sh.census == nil && !sh.undercounted
 }
 
@@ -58,18 +57,18 @@ func (sh *Shard) Late(nowMS int64, now time.Time, isSaturated func(queue string)
 
 // late returns the queue's backlog if it began before sinceMS, without the tenants and keys that are paused or have been throttled since.
 func (sq *shardQueue) late(sinceMS int64) backlog.Late {
-	sh, late, excluded := sq.shard, backlog.Late{OldestMS: sinceMS}, map[tally.Party]bool{}
+	sh, late, excluded := sq.shard, backlog.Late{OldestMS: sinceMS}, map[Party]bool{}
 	for tenant := range sh.settings.pausedTenants {
-		excluded[tally.Party{Tenant: tenant, Queue: sq.queue.name}] = true
+		excluded[Party{Tenant: tenant, Queue: sq.queue.name}] = true
 	}
 	for lvl := range sq.allLevels {
 		late.Jobs += lvl.depth
 		for _, f := range lvl.flows {
 			switch t := f.tenant; {
 			case t.throttledMS > sinceMS || sh.throttled.tenants[t] != nil:
-				excluded[tally.Party{Tenant: t.name, Queue: sq.queue.name}] = true
+				excluded[Party{Tenant: t.name, Queue: sq.queue.name}] = true
 			case f.throttledMS > sinceMS || sh.throttled.flows[f] != nil:
-				excluded[tally.Party{Tenant: t.name, Queue: sq.queue.name, Key: f.name}] = true
+				excluded[Party{Tenant: t.name, Queue: sq.queue.name, Key: f.name}] = true
 			default:
 				late.OldestMS = f.oldestMS(late.OldestMS)
 			}

@@ -6,8 +6,8 @@ import (
 	"math/bits"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -16,7 +16,7 @@ import (
 type Limiter struct {
 	ix       *Index
 	cfg      *Config
-	reserved permits.Reservations
+	reserved shares.Reservations
 	starved  bool
 }
 
@@ -53,13 +53,13 @@ func (lm *Limiter) TakeStarved() (starved bool) {
 
 // limitsKeys reports whether the queue has limits per fairness key.
 func (sq *shardQueue) limitsKeys() bool {
-	l := sq.shard.permits.Limits(permits.Queue(sq.queue.name))
+	l := sq.shard.permits.Limits(shares.Queue(sq.queue.name))
 	return l.GetKeyConcurrency() > 0 || l.GetKeyRate() != nil
 }
 
 // LeaseEnded rechecks the work that was throttled because of a lease that has ended.
-func (lm *Limiter) LeaseEnded(sh *Shard, ref *fsm.LeaseRef) {
-	l := sh.permits.Limits(permits.Queue(ref.Queue))
+func (lm *Limiter) LeaseEnded(sh *Shard, ref *result.LeaseRef) {
+	l := sh.permits.Limits(shares.Queue(ref.Queue))
 	if l == nil {
 		return
 	}
@@ -99,9 +99,9 @@ func (lm *Limiter) updateRated(sh *Shard, tenant string) {
 
 // ApplyPermits records the permits and key buckets that a log entry changed, and throttles the work for which the shard has given up
 // permits. If that stayed on offer, no permits would be requested for it and its next pick would be wasted.
-func (lm *Limiter) ApplyPermits(sh *Shard, effects *fsm.Effects, nowMS int64) {
+func (lm *Limiter) ApplyPermits(sh *Shard, effects *result.Effects, nowMS int64) {
 	for _, p := range effects.Permits {
-		switch isLowered := sh.permits.Set(permits.Name{Of: p.Of, Name: p.Name}, p.Permits); {
+		switch isLowered := sh.permits.Set(shares.Name{Of: p.Of, Name: p.Name}, p.Permits); {
 		case isLowered && p.Of == storagev1.LimitOf_LIMIT_OF_TENANT:
 			lm.updateRated(sh, p.Name)
 		case isLowered && sh.queues[p.Name] != nil:
@@ -116,7 +116,7 @@ func (lm *Limiter) ApplyPermits(sh *Shard, effects *fsm.Effects, nowMS int64) {
 // throttlesQueue reports whether the queue's limits allow no start in this shard now, and records the result.
 func (lm *Limiter) throttlesQueue(sq *shardQueue) bool {
 	sh := sq.shard
-	name := permits.Queue(sq.queue.name)
+	name := shares.Queue(sq.queue.name)
 	l := sh.permits.Limits(name)
 	if l == nil || l.Concurrency == 0 && l.Rate == nil {
 		return false
@@ -140,7 +140,7 @@ func (lm *Limiter) throttlesQueue(sq *shardQueue) bool {
 // with a rate limit to throttled.rated.
 func (lm *Limiter) throttlesTenant(lvl *Level, t *tenantFlows) bool {
 	sh := lvl.sq.shard
-	name := permits.Tenant(t.name)
+	name := shares.Tenant(t.name)
 	l := sh.permits.Limits(name)
 	if l == nil {
 		t.throttledMS = 0
@@ -172,11 +172,11 @@ func (lm *Limiter) throttlesTenant(lvl *Level, t *tenantFlows) bool {
 // throttlesFlow reports whether the fairness key's limits allow no start now, and records the result.
 func (lm *Limiter) throttlesFlow(lvl *Level, f *flow) bool {
 	sh := lvl.sq.shard
-	l := sh.permits.Limits(permits.Queue(lvl.sq.queue.name))
+	l := sh.permits.Limits(shares.Queue(lvl.sq.queue.name))
 	if l == nil || l.KeyConcurrency == 0 && l.KeyRate == nil || f.name == "" {
 		return false
 	}
-	key := permits.Key{Queue: lvl.sq.queue.name, Tenant: f.tenant.name, Key: f.name}
+	key := shares.Key{Queue: lvl.sq.queue.name, Tenant: f.tenant.name, Key: f.name}
 	throttled := sh.permits.KeyIsFull(key, l)
 	if l.KeyRate != nil {
 		if nextMS, waits := sh.permits.KeyWaits(key, l.KeyRate, lm.cfg.NowMS()); waits {
@@ -197,7 +197,7 @@ func (lm *Limiter) throttlesFlow(lvl *Level, f *flow) bool {
 
 // noteThrottled records when to recheck throttled work, and sets starved if permits from other shards could help
 // sooner. That is always so for concurrency, and for a rate unless this shard has all of it.
-func (lm *Limiter) noteThrottled(sh *Shard, n permits.Name, l *storagev1.Limits, nowMS, nextMS int64) {
+func (lm *Limiter) noteThrottled(sh *Shard, n shares.Name, l *storagev1.Limits, nowMS, nextMS int64) {
 	if nextMS <= nowMS || !sh.permits.HasWholeRate(n, l) {
 		lm.starved = true
 	}
@@ -246,7 +246,7 @@ func (lvl *Level) clearThrottled() {
 	delete(l.queues, lvl.sq)
 }
 
-func (l *throttled) removeTenant(t *tenantFlows, p *permits.Shard) {
+func (l *throttled) removeTenant(t *tenantFlows, p *shares.Shard) {
 	delete(l.tenants, t)
 	if rated := l.rated[t.name]; rated != nil {
 		if delete(rated, t); len(rated) == 0 {
@@ -273,7 +273,7 @@ func (lm *Limiter) recheckLimits(sh *Shard) {
 // shareLastToken is called after a tenant is picked. If at most one of its tokens is left, its other queues miss a start. A queue counts
 // only if it has work and workers that may be busy; on a manual clock, work takes no time and none counts.
 func (lm *Limiter) shareLastToken(sq *shardQueue, tenant string) {
-	sh, name := sq.shard, permits.Tenant(tenant)
+	sh, name := sq.shard, shares.Tenant(tenant)
 	l := sh.permits.Limits(name)
 	if l == nil {
 		return

@@ -1,7 +1,5 @@
 package ready
 
-import "github.com/carillon-scheduler/carillon/node/dispatch/internal/scan"
-
 // unloaded describes the key range in which a level may have tenants, or a tenant may have flows, that have ready rows or due timers but
 // are not in memory. Loads rotate through the range, covering a part of it each time.
 type unloaded struct {
@@ -30,17 +28,17 @@ func (u *unloaded) add(prefix string, isLoading bool) {
 }
 
 // begin returns the next walk, which loads at most capacity entries.
-func (u *unloaded) begin(nowMS int64, capacity int) scan.Walk {
+func (u *unloaded) begin(nowMS int64, capacity int) rowWalk {
 	u.since = ""
 	if u.some && u.at > u.from {
-		return scan.Walk{Start: u.at, Capacity: capacity, RoundMS: u.roundMS, IsResumed: true}
+		return rowWalk{Start: u.at, Capacity: capacity, RoundMS: u.roundMS, IsResumed: true}
 	}
-	return scan.Walk{Start: u.from, Capacity: capacity, RoundMS: nowMS}
+	return rowWalk{Start: u.from, Capacity: capacity, RoundMS: nowMS}
 }
 
 // conclude removes the part that a walk covered from the range. If incomplete is set, more executions became ready
 // during the walk than could be buffered, so only the resume position advances.
-func (u *unloaded) conclude(w *scan.Walk, incomplete bool) {
+func (u *unloaded) conclude(w *rowWalk, incomplete bool) {
 	u.at, u.roundMS = w.Resume, w.RoundMS
 	switch {
 	case incomplete:

@@ -4,7 +4,7 @@ import (
 	"iter"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/node/internal/backlog"
 )
 
@@ -34,7 +34,7 @@ type dueSet struct {
 
 // Admit makes due the next timers that Notice has found, up to limit. A job waits for a worker if the due set has room and mustFire
 // returns false for it. Every other timer is urgent.
-func (ix *Index) Admit(limit int, mustFire func(*Flow, fsm.TimerKind) bool) {
+func (ix *Index) Admit(limit int, mustFire func(*Flow, keys.TimerKind) bool) {
 	for ; limit > 0 && ix.CanAdmit(); limit-- {
 		s := ix.arrived.first
 		ix.arrived.remove(&ix.table, s)
@@ -64,7 +64,7 @@ func (ix *Index) CanAdmit() bool {
 		return false
 	}
 	// Picks fire in any order, but an occurrence must stay on its side of a pause's end.
-	return urgent == 0 || (ix.table.at(next).kind() == fsm.TimerPauseEnd) == (ix.table.at(urgent).kind() == fsm.TimerPauseEnd)
+	return urgent == 0 || (ix.table.at(next).kind() == keys.TimerPauseEnd) == (ix.table.at(urgent).kind() == keys.TimerPauseEnd)
 }
 
 func (ix *Index) addWaiting(q *queueList, s slot) {
@@ -118,9 +118,9 @@ func (ix *Index) count(f *Flow, t *timer, n int) {
 	}
 	f.tenant.jobs += int64(n)
 	switch t.kind() {
-	case fsm.TimerOneShot:
+	case keys.TimerOneShot:
 		ix.due.byKind.OneShots += int64(n)
-	case fsm.TimerRetry:
+	case keys.TimerRetry:
 		ix.due.byKind.Retries += int64(n)
 	default:
 		ix.due.byKind.Recurring += int64(n)

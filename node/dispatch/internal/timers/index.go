@@ -17,7 +17,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/wheel"
 )
 
@@ -56,7 +56,7 @@ func NewIndex(nowMS int64, now time.Time) *Index {
 }
 
 // Apply records a change. If that adds a timer to the index, it returns true and the timer's time.
-func (ix *Index) Apply(c *fsm.TimerChange) (atMS int64, isAdded bool) {
+func (ix *Index) Apply(c *rows.TimerChange) (atMS int64, isAdded bool) {
 	if old := ix.table.find(c.Key); old != 0 {
 		ix.remove(old)
 	}
@@ -71,7 +71,7 @@ func (ix *Index) Apply(c *fsm.TimerChange) (atMS int64, isAdded bool) {
 }
 
 // add stores a timer, which the caller must put in a stage.
-func (ix *Index) add(key []byte, atMS int64, work fsm.TimerWork) slot {
+func (ix *Index) add(key []byte, atMS int64, work rows.TimerWork) slot {
 	s := ix.table.add(key)
 	t := ix.table.at(s)
 	t.atMS, t.leaseBytes, t.canWait, t.isUnblocked = atMS, int32(work.LeaseBytes), work.CanWait, work.UnblockedMS != 0
@@ -187,7 +187,7 @@ func (ix *Index) arrive(s slot, now time.Time) {
 }
 
 // Expect adds the timer of a job that the next entry creates, as if Notice had found it. It returns false if the job is already expected.
-func (ix *Index) Expect(jobKey []byte, atMS int64, work fsm.TimerWork, now time.Time) (Ref, bool) {
+func (ix *Index) Expect(jobKey []byte, atMS int64, work rows.TimerWork, now time.Time) (Ref, bool) {
 	if ix.table.find(jobKey) != 0 {
 		return Ref{}, false
 	}

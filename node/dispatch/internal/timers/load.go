@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 )
 
 // maxLoadRows bounds the timers that one load reads.
@@ -16,7 +16,7 @@ type Load struct {
 	from, until []byte
 	rows        int
 	// changed holds the latest change of each key in the range since the load began, which overrides what it has read.
-	changed map[string]fsm.TimerChange
+	changed map[string]rows.TimerChange
 
 	// Read sets these: the timers, and the key at which it stopped.
 	found []storedTimer
@@ -25,7 +25,7 @@ type Load struct {
 
 type storedTimer struct {
 	key  []byte
-	work fsm.TimerWork
+	work rows.TimerWork
 }
 
 // NextLoadMS returns when the index needs a load. It returns math.MaxInt64 while it has no room for one.
@@ -40,28 +40,28 @@ func (ix *Index) NextLoadMS() int64 {
 func (ix *Index) BeginLoad(nowMS int64) *Load {
 	ix.load = &Load{
 		from: ix.frontier, until: StartKey(nowMS + ix.Limits.HorizonMS + 1),
-		rows: min(maxLoadRows, ix.Limits.Scheduled/4), changed: map[string]fsm.TimerChange{},
+		rows: min(maxLoadRows, ix.Limits.Scheduled/4), changed: map[string]rows.TimerChange{},
 	}
 	return ix.load
 }
 
 // noteChange records a change at or after the frontier. l may be nil.
-func (l *Load) noteChange(c *fsm.TimerChange) {
+func (l *Load) noteChange(c *rows.TimerChange) {
 	if l != nil && bytes.Compare(c.Key, l.until) < 0 {
 		l.changed[string(c.Key)] = *c
 	}
 }
 
 // Read reads the timers, of which there are none before lowWaterMS. It does not use the index.
-func (l *Load) Read(rows fsm.Reader, lowWaterMS int64) (err error) {
+func (l *Load) Read(r rows.Reader, lowWaterMS int64) (err error) {
 	start := StartKey(lowWaterMS)
 	if bytes.Compare(l.from, start) > 0 {
 		start = l.from
 	}
 	l.end = l.until
-	rows.Scan(start, l.end, func(key, value []byte) bool {
-		var work fsm.TimerWork
-		if work, err = fsm.ReadTimerWork(rows, key, value); err != nil {
+	r.Scan(start, l.end, func(key, value []byte) bool {
+		var work rows.TimerWork
+		if work, err = rows.ReadTimerWork(r, key, value); err != nil {
 			return false
 		}
 		if len(l.found) == l.rows {

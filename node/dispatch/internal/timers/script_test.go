@@ -13,6 +13,9 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -29,7 +32,7 @@ func TestScripts(t *testing.T) {
 			d.MaybeScanArgs(t, "waiting", &s.index.Limits.Waiting)
 			d.MaybeScanArgs(t, "urgent", &s.index.Limits.Urgent)
 			s.apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1}})
-			s.apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.MaxLevel}})
+			s.apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: bound.MaxLevel}})
 			for line := range strings.Lines(d.Input) {
 				s.run(strings.Fields(line))
 				s.checkMirror()
@@ -100,7 +103,7 @@ var jobCommands = map[string]func(s *script, job string){
 		}})
 	},
 	"fire": func(s *script, job string) {
-		s.apply(&storagev1.Command{Advance: &storagev1.Advance{Timers: [][]byte{fsm.JobKey("t", job)}}})
+		s.apply(&storagev1.Command{Advance: &storagev1.Advance{Timers: [][]byte{keys.Job("t", job)}}})
 	},
 	"retry": (*script).retry,
 }
@@ -118,7 +121,7 @@ var commands = map[string]func(s *script, args []string){
 	"tick": func(s *script, args []string) {
 		s.nowMS = s.number(args[0])
 		s.index.Notice(s.nowMS, s.now())
-		s.index.Admit(math.MaxInt, func(*Flow, fsm.TimerKind) bool { return false })
+		s.index.Admit(math.MaxInt, func(*Flow, keys.TimerKind) bool { return false })
 	},
 	// pick QUEUE picks the queue's first job, and put-back returns all picks.
 	"pick": func(s *script, args []string) {
@@ -132,7 +135,7 @@ var commands = map[string]func(s *script, args []string){
 		}
 	},
 	"expedite": func(s *script, args []string) {
-		s.index.Expedite(func(f *Flow, _ fsm.TimerKind) bool { return f.Queue == args[0] })
+		s.index.Expedite(func(f *Flow, _ keys.TimerKind) bool { return f.Queue == args[0] })
 	},
 	"flow": func(s *script, args []string) {
 		var jobs []string
@@ -185,15 +188,15 @@ func (s *script) jobOf(timer slot) string {
 }
 
 func (s *script) flowOf(queue string) *Flow {
-	return s.index.Flow(string(fsm.ReadyStreamPrefix(queue, 0, "t", "")))
+	return s.index.Flow(string(keys.ReadyStreamPrefix(queue, 0, "t", "")))
 }
 
 // retry leases a due job, and fails it so that it is due again after a millisecond.
 func (s *script) retry(job string) {
-	claim := &storagev1.Claim{ClaimId: job, Queues: []string{job[:1]}, Picks: [][]byte{fsm.JobKey("t", job)}}
+	claim := &storagev1.Claim{ClaimId: job, Queues: []string{job[:1]}, Picks: [][]byte{keys.Job("t", job)}}
 	lease := s.apply(&storagev1.Command{Claim: claim}).Leases[0]
 	s.apply(&storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{
-		{ExecutionId: fsm.ExecutionID(lease), Fencing: lease.Fencing, Outcome: storagev1.Outcome_OUTCOME_FAILED},
+		{ExecutionId: keys.ExecutionID(lease), Fencing: lease.Fencing, Outcome: storagev1.Outcome_OUTCOME_FAILED},
 	}}})
 }
 
@@ -210,7 +213,7 @@ func (s *script) create(job, padding string) {
 	}}}})
 }
 
-func (s *script) apply(c *storagev1.Command) fsm.Result {
+func (s *script) apply(c *storagev1.Command) result.Result {
 	s.entries++
 	results, effects := s.machine.Apply(s.rows, s.entries, &storagev1.Entry{Term: 1, StampMs: max(1, s.nowMS), Commands: []*storagev1.Command{c}})
 	if r := results[0]; r.Refusal != nil || len(r.Items) > 0 && r.Items[0].Refusal != nil {
@@ -231,7 +234,7 @@ func (s *script) read() {
 // checkMirror checks that the index has every row below its frontier, and no timer without a row.
 func (s *script) checkMirror() {
 	for key := range s.rows {
-		if key[0] == fsm.KindTimer && key < string(s.index.frontier) && s.index.table.find([]byte(key)) == 0 {
+		if key[0] == keys.KindTimer && key < string(s.index.frontier) && s.index.table.find([]byte(key)) == 0 {
 			s.t.Fatalf("the index lacks %q", key)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 )
 
 // Demand says what a queue's due jobs are waiting for, which decides when they are spilled into ready rows. A spill costs two key writes
@@ -71,7 +71,7 @@ func (s *dueSet) dropEmptyQueues() {
 }
 
 // Expedite makes the waiting timers that match urgent.
-func (ix *Index) Expedite(match func(*Flow, fsm.TimerKind) bool) {
+func (ix *Index) Expedite(match func(*Flow, keys.TimerKind) bool) {
 	for _, q := range ix.due.queues {
 		for next := q.first; next != 0; {
 			s, t := next, ix.table.at(next)

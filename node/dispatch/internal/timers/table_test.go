@@ -11,7 +11,8 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -68,8 +69,8 @@ func report(ix *Index) {
 // addDue admits a job. It returns false if the job has to fire instead of waiting.
 func addDue(ix *Index, id, fairnessKey string, dueMS int64) (Ref, bool) {
 	e := &storagev1.Execution{Tenant: "tenant", JobId: id, NominalMs: dueMS, Template: &storagev1.Template{Queue: "q", FairnessKey: fairnessKey}}
-	timer, _ := ix.Expect(fsm.JobKey(e.Tenant, id), dueMS, fsm.TimerWork{ReadyKey: fsm.ReadyKey(e), CanWait: true}, time.Time{})
-	ix.Admit(1, func(*Flow, fsm.TimerKind) bool { return false })
+	timer, _ := ix.Expect(keys.Job(e.Tenant, id), dueMS, rows.TimerWork{ReadyKey: keys.Ready(e), CanWait: true}, time.Time{})
+	ix.Admit(1, func(*Flow, keys.TimerKind) bool { return false })
 	report(ix)
 	return timer, ix.due.urgent.len == 0
 }
@@ -86,11 +87,11 @@ func TestALongFlowStaysSorted(t *testing.T) {
 		if timer, _ := addDue(ix, id, "", int64(n/3)); rng.IntN(4) == 0 {
 			ix.Remove(timer)
 		} else {
-			want = append(want, string(fsm.JobKey("tenant", id)))
+			want = append(want, string(keys.Job("tenant", id)))
 		}
 	}
 	slices.Sort(want)
-	f := ix.Flow(string(fsm.ReadyStreamPrefix("q", 0, "tenant", "")))
+	f := ix.Flow(string(keys.ReadyStreamPrefix("q", 0, "tenant", "")))
 	for _, key := range want {
 		if timer, _ := ix.Pick(f); string(ix.Key(timer)) != key {
 			t.Fatalf("picked %q, want %q", ix.Key(timer), key)

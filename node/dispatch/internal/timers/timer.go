@@ -6,7 +6,7 @@ import (
 	"encoding/binary"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/wheel"
 )
 
@@ -31,7 +31,7 @@ type timer struct {
 	generation           uint32
 	// flow is 0 if the timer starts nothing that a worker can take.
 	flow flowID
-	// leaseBytes is that of fsm.TimerWork.
+	// leaseBytes is that of rows.TimerWork.
 	leaseBytes int32
 	keyBytes   uint16
 	state      state
@@ -54,13 +54,13 @@ const (
 func (t *timer) isDue() bool { return t.state >= waiting }
 
 // isStored reports whether the timer has a row.
-func (t *timer) isStored() bool { return t.key[0] != fsm.KindJob }
+func (t *timer) isStored() bool { return t.key[0] != keys.KindJob }
 
-func (t *timer) kind() fsm.TimerKind {
+func (t *timer) kind() keys.TimerKind {
 	if !t.isStored() {
-		return fsm.TimerOneShot
+		return keys.TimerOneShot
 	}
-	return fsm.TimerKind(t.key[1+8])
+	return keys.TimerKind(t.key[1+8])
 }
 
 // compareKeys orders timers as they are stored.
@@ -81,7 +81,7 @@ func (tb *table) jobName(s slot) []byte {
 
 // StartKey returns the key prefix of the timers that are due at ms.
 func StartKey(ms int64) []byte {
-	return binary.BigEndian.AppendUint64([]byte{fsm.KindTimer}, uint64(ms)^1<<63)
+	return binary.BigEndian.AppendUint64([]byte{keys.KindTimer}, uint64(ms)^1<<63)
 }
 
 // TimeIn decodes the time at the start of b, which is part of a key.

@@ -4,7 +4,7 @@ package timing
 import (
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/permits"
 )
 
 // Due jobs.
@@ -60,7 +60,7 @@ const (
 	// AtLimitMS is how long a key or tenant counts as being at its limit after it was last throttled.
 	AtLimitMS = 1000
 	// TimeSliceMS is how long the coordinator lets a shard keep a grant.
-	TimeSliceMS = fsm.SliceMS
+	TimeSliceMS = permits.SliceMS
 	// UnsteeredMS is how long a tenant's rate rotates among all its shards after its next priority has left the rate unused.
 	UnsteeredMS = 10 * TimeSliceMS
 	// MaxReserveMS is the longest reservation in a bucket that holds only one token, and so accrues nothing meanwhile.

@@ -5,10 +5,10 @@ import (
 	"context"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 const (
@@ -35,11 +35,11 @@ func (s *Service) GetUpcomingLoad(
 	return s.Counter.Count(ctx, q, s.Clock.NowMS())
 }
 
-func loadQueryOf(req *carillonv1.GetUpcomingLoadRequest) (query.LoadQuery, error) {
+func loadQueryOf(req *carillonv1.GetUpcomingLoadRequest) (reads.LoadQuery, error) {
 	var v validate.Violations
 	v.OptionalName("tenant", req.Tenant)
 	v.OptionalName("queue", req.Queue)
-	q := query.LoadQuery{Tenant: cmp.Or(req.Tenant, limits.DefaultName), Queue: req.Queue}
+	q := reads.LoadQuery{Tenant: cmp.Or(req.Tenant, limits.DefaultName), Queue: req.Queue}
 	q.HorizonMS = v.Duration("horizon", req.Horizon, 24*time.Hour, time.Minute, MaxLoadHorizon)
 	q.WidthMS = v.Duration("bucket_width", req.BucketWidth, defaultBucketWidth(q.HorizonMS), time.Minute, 24*time.Hour)
 	switch {

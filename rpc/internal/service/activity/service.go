@@ -6,19 +6,19 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/server/roster"
-	"github.com/carillon-scheduler/carillon/internal/server/throughput"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
+	"github.com/carillon-scheduler/carillon/shard/eventlog"
+	"github.com/carillon-scheduler/carillon/shard/reads"
+	"github.com/carillon-scheduler/carillon/shard/throughput"
 )
 
 // Service has a method for each call. It is safe for concurrent use.
@@ -29,10 +29,10 @@ type Service struct {
 	// Stopping is closed when the node begins to shut down.
 	Stopping <-chan struct{}
 	// Workers returns the workers of every node.
-	Workers func(context.Context) []roster.Report
+	Workers func(context.Context) []backend.RosterReport
 	// Throughput returns the recent activity of every node.
 	Throughput func(context.Context, *throughput.Query) []throughput.Report
-	Counter    *query.LoadCounter
+	Counter    *reads.LoadCounter
 
 	// counting lets one call use the counter at a time, which leaves the other CPUs to scheduling.
 	counting guard.OneAtATime
@@ -45,13 +45,13 @@ func (s *Service) ListUpcomingRuns(
 	v.OptionalName("tenant", req.Tenant)
 	v.OptionalName("queue", req.Queue)
 	limit := v.PageSize(req.PageSize)
-	filter := fsm.UpcomingFilter{
+	filter := query.UpcomingFilter{
 		Tenant: cmp.Or(req.Tenant, limits.DefaultName), Queue: req.Queue, UntilMS: v.Instant("until", req.Until, s.Clock.NowMS()),
 	}
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	runs, next, err := query.ListUpcoming(ctx, s.Shards, filter, query.Paging{Token: req.PageToken, Limit: limit})
+	runs, next, err := reads.ListUpcoming(ctx, s.Shards, filter, reads.Paging{Token: req.PageToken, Limit: limit})
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +63,7 @@ func (s *Service) ListUpcomingRuns(
 		})
 	}
 	if req.WithSummary {
-		if err := query.SummarizeUpcoming(ctx, s.Shards, res.Runs); err != nil {
+		if err := reads.SummarizeUpcoming(ctx, s.Shards, res.Runs); err != nil {
 			return nil, err
 		}
 	}
@@ -77,8 +77,8 @@ func (s *Service) ListFailures(ctx context.Context, req *carillonv1.ListFailures
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	paging := query.Paging{Token: req.PageToken, Limit: limit, WithSummary: req.WithSummary}
-	page, next, err := query.ListFailures(ctx, s.Shards, where, paging)
+	paging := reads.Paging{Token: req.PageToken, Limit: limit, WithSummary: req.WithSummary}
+	page, next, err := reads.ListFailures(ctx, s.Shards, where, paging)
 	if err != nil {
 		return nil, err
 	}
@@ -96,18 +96,18 @@ func (s *Service) WaitJob(ctx context.Context, req *carillonv1.WaitJobRequest) (
 		return nil, err
 	}
 	// The Go SDK of 0.5.0 takes the execution of another job for an error, so only REST can follow replacements by default.
-	awaited := query.AwaitedJob{Job: ref.Key(), Incarnation: req.Incarnation, FollowsReplacements: call.From(ctx).IsREST}
+	awaited := reads.AwaitedJob{Job: ref.Key(), Incarnation: req.Incarnation, FollowsReplacements: call.From(ctx).IsREST}
 	if req.FollowReplacements != nil {
 		awaited.FollowsReplacements = *req.FollowReplacements
 	}
 	call.From(ctx).ReleaseBody()
-	found, err := query.WaitJob(ctx, s.Events, awaited, eventlog.Wait{Timeout: wait, Stop: s.Stopping})
+	found, err := reads.WaitJob(ctx, s.Events, awaited, eventlog.Wait{Timeout: wait, Stop: s.Stopping})
 	if err != nil {
 		return nil, err
 	}
-	res := &carillonv1.WaitJobResponse{Finished: query.HasEnded(found)}
+	res := &carillonv1.WaitJobResponse{Finished: reads.HasEnded(found)}
 	if found != nil {
-		res.Execution = convert.Execution(found, fsm.ExecutionID(found), true)
+		res.Execution = convert.Execution(found, keys.ExecutionID(found), true)
 	}
 	return res, nil
 }

@@ -5,12 +5,12 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/internal/server/roster"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/backend"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // absentAfterMS is how long after its last call a worker without leases still counts as serving its queues.
@@ -23,7 +23,7 @@ func (s *Service) ListWorkers(ctx context.Context, req *carillonv1.ListWorkersRe
 		return nil, err
 	}
 	// The read is stale so that workers can be listed during an outage.
-	res := s.listWorkers(ctx, query.ReadUsage(ctx, s.Shards, true, nil, s.Clock.NowMS()))
+	res := s.listWorkers(ctx, reads.ReadUsage(ctx, s.Shards, true, nil, s.Clock.NowMS()))
 	view, err := guard.CallerOf(ctx).ViewOfQueues(ctx, s.Shards, true, s.Clock.NowMS())
 	res.Incomplete = res.Incomplete || err != nil
 	res.Workers = guard.Keep(res.Workers, func(w *carillonv1.ConnectedWorker) bool {
@@ -35,7 +35,7 @@ func (s *Service) ListWorkers(ctx context.Context, req *carillonv1.ListWorkersRe
 
 // listWorkers combines the workers that the nodes have seen with those that hold leases. A worker with a long lease may not have
 // called for longer than a node remembers.
-func (s *Service) listWorkers(ctx context.Context, usage query.Usage) *carillonv1.ListWorkersResponse {
+func (s *Service) listWorkers(ctx context.Context, usage reads.Usage) *carillonv1.ListWorkersResponse {
 	res := &carillonv1.ListWorkersResponse{Incomplete: usage.Incomplete}
 	workers := map[string]*carillonv1.ConnectedWorker{}
 	named := func(name string) *carillonv1.ConnectedWorker {
@@ -56,7 +56,7 @@ func (s *Service) listWorkers(ctx context.Context, usage query.Usage) *carillonv
 	hasLeases, caller := map[string]bool{}, guard.CallerOf(ctx)
 	for holder, held := range usage.Leases {
 		w := named(holder.Worker)
-		addContact(w, w.Node, roster.Contact{Queues: []string{holder.Queue}, LastMS: held.RenewedMS})
+		addContact(w, w.Node, backend.WorkerContact{Queues: []string{holder.Queue}, LastMS: held.RenewedMS})
 		if hasLeases[w.Name] = true; caller.MayRead(holder.Tenant, holder.Queue) {
 			w.Running += held.Count
 		}
@@ -84,7 +84,7 @@ func stateOf(w *carillonv1.ConnectedWorker, hasLeases bool, nowMS int64) carillo
 }
 
 // addContact merges one node's knowledge of a worker into w.
-func addContact(w *carillonv1.ConnectedWorker, node string, contact roster.Contact) {
+func addContact(w *carillonv1.ConnectedWorker, node string, contact backend.WorkerContact) {
 	w.Queues = append(w.Queues, contact.Queues...)
 	slices.Sort(w.Queues)
 	w.Queues = slices.Compact(w.Queues)

@@ -4,11 +4,11 @@ import (
 	"context"
 
 	"github.com/carillon-scheduler/carillon/internal/api/callspec"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 func (s *Service) GetClock(ctx context.Context, _ *carillonv1.GetClockRequest) (*carillonv1.GetClockResponse, error) {

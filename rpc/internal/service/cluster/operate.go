@@ -4,10 +4,10 @@ import (
 	"context"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 var storeStates = map[backend.StoreState]carillonv1.StoreState{

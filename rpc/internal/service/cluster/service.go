@@ -9,13 +9,12 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
-	"github.com/carillon-scheduler/carillon/rpc/internal/survival"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // Service has a method for each call. It is safe for concurrent use.
@@ -111,7 +110,7 @@ func (s *Service) GetCluster(ctx context.Context, req *carillonv1.GetClusterRequ
 			Name: a.Name, Message: a.Message, Since: convert.OptionalTime(a.SinceMS), Node: a.Node,
 		})
 	}
-	res.Survival = survival.Assess(res, status.ControlVoters)
+	res.Survival = assessSurvival(res, status.ControlVoters)
 	return res, nil
 }
 

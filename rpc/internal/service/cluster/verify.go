@@ -7,11 +7,11 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/fsm/check"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 var verifyResults = map[backend.VerifyResult]carillonv1.VerifyResult{
@@ -61,7 +61,7 @@ func verificationOf(report *backend.ShardVerification) *carillonv1.ShardVerifica
 	return shard
 }
 
-func ruleViolationsOf(found []fsm.Violation) (out []*carillonv1.Violation) {
+func ruleViolationsOf(found []check.Violation) (out []*carillonv1.Violation) {
 	for _, v := range found {
 		out = append(out, &carillonv1.Violation{
 			Rule: v.Rule, Row: strings.Trim(strconv.QuoteToASCII(string(v.Key)), `"`), Detail: strings.ToValidUTF8(v.Detail, "\uFFFD"),

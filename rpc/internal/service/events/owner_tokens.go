@@ -6,9 +6,9 @@ import (
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // TokenGrantStore completes the consumers that an earlier release wrote last, and so without grants, from their owners' tokens.

@@ -10,16 +10,16 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/backend"
+	"github.com/carillon-scheduler/carillon/shard/eventlog"
 )
 
 // Service implements ReadEvents.
@@ -84,7 +84,7 @@ func (s *Service) queryOf(c *guard.Caller, f *carillonv1.EventFilter) eventlog.Q
 		q.Types = append(q.Types, storagev1.EventType(t))
 	}
 	if f.Tenant != "" && f.JobId != "" {
-		q.OnlyJob = fsm.JobRef{Tenant: f.Tenant, JobID: f.JobId}
+		q.OnlyJob = keys.JobRef{Tenant: f.Tenant, JobID: f.JobId}
 	}
 	return q
 }
@@ -144,12 +144,12 @@ func eventOf(ev *eventlog.Event) *carillonv1.Event {
 		JobState: convert.JobStates[ev.JobState],
 	}
 	if ev.Kind != storagev1.ExecutionKind_EXECUTION_KIND_UNSPECIFIED {
-		out.ExecutionId = fsm.Identity{
+		out.ExecutionId = keys.Identity{
 			Tenant: ev.Tenant, JobID: ev.JobId, Incarnation: ev.Incarnation, Kind: ev.Kind, NominalMS: ev.NominalMs, Discriminator: ev.Discriminator,
 		}.String()
 	}
 	if ev.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP {
-		out.Step = fsm.ParseStep(ev.Discriminator).Name
+		out.Step = keys.ParseStep(ev.Discriminator).Name
 	}
 	return out
 }

@@ -6,19 +6,21 @@ import (
 	"log/slog"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
-	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 func (s *Service) RequeueDeadLetters(
@@ -73,13 +75,13 @@ func (s *Service) deadLetters(
 		return nil, err
 	}
 	if len(order.KeepSteps) > 0 || order.Detach {
-		if err := s.Level.RequireLevel(ctx, fsm.SafeDefaultsLevel, "a requeue with keep_steps or detach"); err != nil {
+		if err := s.Level.RequireLevel(ctx, bound.SafeDefaultsLevel, "a requeue with keep_steps or detach"); err != nil {
 			return nil, err
 		}
 	}
 	id := req.GetRequestId()
 	if id == "" {
-		id = ident.New()
+		id = propose.NewID()
 	}
 	order.By, order.RequestId = req.GetRequestedBy(), id
 	if selected == nil {
@@ -94,7 +96,7 @@ func (s *Service) deadLetters(
 	}
 	// The task id has a prefix because the same request id may be used for a requeue and for a purge.
 	taskID := propose.TaskPrefix[kind] + guard.CallerOf(ctx).Owned(id)
-	var blocked query.Blocked
+	var blocked reads.Blocked
 	if kind == storagev1.TaskKind_TASK_KIND_PURGE_DEAD {
 		blocked = s.blockedByFilter(ctx, selected)
 	}
@@ -151,14 +153,14 @@ func (s *Service) deadLettersByID(
 	}
 	ids = list.texts
 	isRequeue := kind == storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD
-	isOrdered := func(i int) bool { return isRequeue && fsm.MayBeInSequence(list.ids[i]) }
-	var blocked []query.Blocked
+	isOrdered := func(i int) bool { return isRequeue && query.MayBeInSequence(list.ids[i]) }
+	var blocked []reads.Blocked
 	if !isRequeue {
 		blocked = s.blockedByIDs(ctx, list.ids)
 	}
 	// The command carries the payload once, but the state machine writes it for every id. Scale the item size so that a full
-	// chunk writes at most fsm.MaxRequeuedBytes.
-	written := len(order.Payload) / (fsm.MaxRequeuedBytes / propose.MaxChunkBytes)
+	// chunk writes at most bound.MaxRequeuedBytes.
+	written := len(order.Payload) / (bound.MaxRequeuedBytes / propose.MaxChunkBytes)
 	written += len(order.Forget) * propose.RowBytes
 	if redefines(order) {
 		written += propose.MaxChunkBytes / maxRedefinedPerCommand
@@ -168,10 +170,10 @@ func (s *Service) deadLettersByID(
 	})
 	task := &carillonv1.Task{Id: order.RequestId, SeenCount: uint64(len(ids)), Finished: true}
 	var failed error
-	var refusals []*fsm.Refusal
+	var refusals []*result.Refusal
 	var notes *storagev1.RequeueNotes
 	open := false // set if an error leaves the outcome unknown
-	var released query.Blocked
+	var released reads.Blocked
 	proposing, stop := context.WithCancel(ctx)
 	defer stop()
 	s.Shards.ProposeChunks(proposing, parts, func(c *propose.Chunk) *storagev1.Command {
@@ -186,7 +188,7 @@ func (s *Service) deadLettersByID(
 			cmd.PurgeDead = &storagev1.PurgeDead{ExecutionIds: part, RequestId: order.RequestId, Order: order}
 		}
 		return cmd
-	}, func(i int, item fsm.Item, err error) {
+	}, func(i int, item result.Item, err error) {
 		switch {
 		case err != nil:
 			failed, open = cmp.Or(failed, err), open || !shard.NothingDone(err)
@@ -195,11 +197,11 @@ func (s *Service) deadLettersByID(
 			}
 		case item.Refusal == nil:
 			task.DoneCount++
-			notes = fsm.AddRequeueNotes(notes, item.Notes.GetNotes()...)
+			notes = rows.AddNotes(notes, item.Notes.GetNotes()...)
 			if !isRequeue && !item.Duplicate {
 				released.Add(blocked[i])
 			}
-		case item.Refusal.Code != fsm.NotFound:
+		case item.Refusal.Code != result.NotFound:
 			refusals = append(refusals, item.Refusal)
 		}
 	})

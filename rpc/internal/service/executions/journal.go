@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
-	"github.com/carillon-scheduler/carillon/internal/text/shellword"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
@@ -18,17 +18,18 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // GetJournal implements JournalService.
 func (s *Service) GetJournal(ctx context.Context, req *carillonv1.GetJournalRequest) (*carillonv1.GetJournalResponse, error) {
 	var v validate.Violations
 	id := v.Execution("id", req.Id)
-	paging := query.Paging{Token: req.PageToken, Limit: v.PageSize(req.PageSize)}
+	paging := reads.Paging{Token: req.PageToken, Limit: v.PageSize(req.PageSize)}
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	page, next, err := query.GetJournal(ctx, s.Shards, id, paging)
+	page, next, err := reads.GetJournal(ctx, s.Shards, id, paging)
 	if err != nil {
 		return nil, explainMissing(ctx, req.Id, err)
 	}
@@ -42,7 +43,7 @@ func (s *Service) GetJournal(ctx context.Context, req *carillonv1.GetJournalRequ
 func (s *Service) SignalExecution(ctx context.Context, req *carillonv1.SignalExecutionRequest) (*carillonv1.SignalExecutionResponse, error) {
 	var v validate.Violations
 	id, payload := v.Execution("id", req.Id), v.Data("payload", req.Payload, req.PayloadText, req.PayloadJson)
-	res, err := s.signal(ctx, &v, req.Name, payload, func() (query.Execution, error) { return query.FindRecipient(ctx, s.Shards, id) })
+	res, err := s.signal(ctx, &v, req.Name, payload, func() (reads.Execution, error) { return reads.FindRecipient(ctx, s.Shards, id) })
 	return res, explainMissing(ctx, req.Id, err)
 }
 
@@ -51,7 +52,7 @@ func (s *Service) SignalJob(ctx context.Context, req *carillonv1.SignalJobReques
 	var v validate.Violations
 	job, payload := v.Job(req.Id, req.Tenant).Key(), v.Data("payload", req.Payload, req.PayloadText, req.PayloadJson)
 	// The command names the execution, whose id contains the incarnation, so it cannot reach a job that is created after this read.
-	find := func() (query.Execution, error) { return query.FindJobRecipient(ctx, s.Shards, job, req.Incarnation) }
+	find := func() (reads.Execution, error) { return reads.FindJobRecipient(ctx, s.Shards, job, req.Incarnation) }
 	res, err := s.signal(ctx, &v, req.Name, payload, find)
 	if err != nil {
 		return nil, err
@@ -61,7 +62,7 @@ func (s *Service) SignalJob(ctx context.Context, req *carillonv1.SignalJobReques
 
 // signal sends a signal to the execution that find returns. v has the violations that were already found in the request.
 func (s *Service) signal(
-	ctx context.Context, v *validate.Violations, name string, payload []byte, find func() (query.Execution, error),
+	ctx context.Context, v *validate.Violations, name string, payload []byte, find func() (reads.Execution, error),
 ) (res *carillonv1.SignalExecutionResponse, err error) {
 	v.JournalName("name", name)
 	v.Size("payload", len(payload), limits.MaxResultBytes)
@@ -80,7 +81,7 @@ func (s *Service) signal(
 		if err != nil {
 			return err
 		}
-		id, cmd := fsm.ExecutionID(found.Row), call.NewCommand(ctx)
+		id, cmd := keys.ExecutionID(found.Row), call.NewCommand(ctx)
 		cmd.Signal = &storagev1.Signal{ExecutionId: id, Hint: found.Key, Name: name, Payload: payload}
 		items, err := s.Shards.ProposeItems(ctx, s.Shards.ShardOf(found.Row.Tenant, found.Row.JobId), cmd, 1)
 		if err != nil {
@@ -98,12 +99,12 @@ func (s *Service) signal(
 }
 
 func warnOfDeadRecipient(ctx context.Context, e *storagev1.Execution) {
-	what, id := "is a dead letter", fsm.ExecutionID(e)
+	what, id := "is a dead letter", keys.ExecutionID(e)
 	if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP {
-		what, id = "is a step that has failed", fsm.RunID(e)
+		what, id = "is a step that has failed", query.RunID(e)
 	}
 	call.WarnOfState(ctx, "execution_dead", "the signal is stored, but the execution %s, so its handler receives it only after a requeue: "+
-		"carillon dead-letters requeue %s", what, shellword.Argument(id))
+		"carillon dead-letters requeue %s", what, usertext.ShellArgument(id))
 }
 
 // warnOfOtherWait warns of a signal that may be misspelt, because e waits only for others.

@@ -3,24 +3,24 @@ package executions
 import (
 	"context"
 
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 func (s *Service) GetExecutionLogs(ctx context.Context, req *carillonv1.GetExecutionLogsRequest) (*carillonv1.GetExecutionLogsResponse, error) {
 	var v validate.Violations
 	id := v.Execution("id", req.Id)
-	cursor, ok := query.ParseLogCursor(req.Cursor)
+	cursor, ok := reads.ParseLogCursor(req.Cursor)
 	if !ok {
 		v.Add("cursor", "is not the cursor of an earlier response")
 	}
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	logs, err := query.GetLogs(ctx, s.Shards, id, req.Attempt, cursor, req.Stale)
+	logs, err := reads.GetLogs(ctx, s.Shards, id, req.Attempt, cursor, req.Stale)
 	if err != nil {
 		return nil, err
 	}
@@ -32,7 +32,7 @@ func (s *Service) GetExecutionLogs(ctx context.Context, req *carillonv1.GetExecu
 }
 
 // showLines converts the last tail lines, or all if tail is 0.
-func showLines(attempts []query.AttemptLines, tail uint32) (shown []*carillonv1.LogLine) {
+func showLines(attempts []reads.AttemptLines, tail uint32) (shown []*carillonv1.LogLine) {
 	skip := int64(0)
 	if tail > 0 {
 		skip = -int64(tail)

@@ -5,7 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
@@ -20,12 +21,12 @@ func redefines(o *storagev1.DeadLetterOrder) bool {
 
 // parseStepNames returns the names as a sorted set, so that their order cannot make a retry a conflict.
 func parseStepNames(v *validate.Violations, field string, names []string) []string {
-	if len(names) > fsm.MaxSteps {
-		v.Add(field, "has %d names; at most %d are allowed", len(names), fsm.MaxSteps)
+	if len(names) > bound.MaxSteps {
+		v.Add(field, "has %d names; at most %d are allowed", len(names), bound.MaxSteps)
 		return nil
 	}
 	for _, name := range names {
-		if r := fsm.ValidSteps([]*storagev1.Step{{Name: name}}); r != nil {
+		if r := spec.ValidSteps([]*storagev1.Step{{Name: name}}); r != nil {
 			v.Add(field, "is invalid: %s", r.Message)
 			return nil
 		}

@@ -8,13 +8,14 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	"github.com/carillon-scheduler/carillon/internal/text/statename"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // This file has the parts of a requeue and a purge that concern sequences.
@@ -26,13 +27,13 @@ const blockedTimeout = 3 * time.Second
 // idList has a request's execution ids, each once, with those of a sequence in the order in which their jobs were accepted.
 type idList struct {
 	texts  []string
-	ids    []fsm.Identity
+	ids    []keys.Identity
 	shards []uint32
 }
 
 func parseIDList(texts []string, m *shard.Map) (idList, error) {
 	var v validate.Violations
-	parsed := make(map[string]fsm.Identity, len(texts))
+	parsed := make(map[string]keys.Identity, len(texts))
 	for i, text := range texts {
 		parsed[text] = v.Execution(fmt.Sprintf("execution_ids[%d]", i), text)
 	}
@@ -40,7 +41,7 @@ func parseIDList(texts []string, m *shard.Map) (idList, error) {
 		return idList{}, err
 	}
 	position := func(text string) uint64 {
-		if id := parsed[text]; fsm.MayBeInSequence(id) {
+		if id := parsed[text]; query.MayBeInSequence(id) {
 			return id.Incarnation
 		}
 		return 0
@@ -59,7 +60,7 @@ func parseIDList(texts []string, m *shard.Map) (idList, error) {
 func (l idList) orderFor(shardID uint32, order *storagev1.DeadLetterOrder) *storagev1.DeadLetterOrder {
 	var together []uint64
 	for i, id := range l.ids {
-		if l.shards[i] == shardID && fsm.MayBeInSequence(id) {
+		if l.shards[i] == shardID && query.MayBeInSequence(id) {
 			together = append(together, id.Incarnation)
 		}
 	}
@@ -71,20 +72,20 @@ func (l idList) orderFor(shardID uint32, order *storagev1.DeadLetterOrder) *stor
 	return own
 }
 
-func (s *Service) blockedByIDs(ctx context.Context, ids []fsm.Identity) []query.Blocked {
+func (s *Service) blockedByIDs(ctx context.Context, ids []keys.Identity) []reads.Blocked {
 	ctx, cancel := context.WithTimeout(ctx, blockedTimeout)
 	defer cancel()
-	return query.BlockedByEach(ctx, s.Shards, ids)
+	return reads.BlockedByEach(ctx, s.Shards, ids)
 }
 
-func (s *Service) blockedByFilter(ctx context.Context, f *storagev1.Selection) query.Blocked {
+func (s *Service) blockedByFilter(ctx context.Context, f *storagev1.Selection) reads.Blocked {
 	ctx, cancel := context.WithTimeout(ctx, blockedTimeout)
 	defer cancel()
-	blocked, _ := query.BlockedByDeadLetters(ctx, s.Shards, f) // the purge itself reports an unavailable shard
+	blocked, _ := reads.BlockedByDeadLetters(ctx, s.Shards, f) // the purge itself reports an unavailable shard
 	return blocked
 }
 
-func warnOfReleased(ctx context.Context, b query.Blocked) {
+func warnOfReleased(ctx context.Context, b reads.Blocked) {
 	if b.Count > 0 {
 		call.WarnOfState(ctx, "sequence_released", "a sequence continues without its purged dead letters, which releases %s",
 			statename.BlockedJobs(b.Count, b.JobIDs))

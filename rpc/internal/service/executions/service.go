@@ -6,11 +6,8 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
@@ -19,6 +16,10 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
+	"github.com/carillon-scheduler/carillon/shard/eventlog"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // Service has a method for each call. It is safe for concurrent use.
@@ -44,16 +45,16 @@ func (s *Service) GetExecution(ctx context.Context, req *carillonv1.GetExecution
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	var found query.Execution
+	var found reads.Execution
 	var err error
 	if req.Wait != nil {
 		call.From(ctx).ReleaseBody()
-		found.Row, err = query.WaitExecution(ctx, s.Events, id, eventlog.Wait{Timeout: wait, Stop: s.Stopping, Stale: req.Stale})
+		found.Row, err = reads.WaitExecution(ctx, s.Events, id, eventlog.Wait{Timeout: wait, Stop: s.Stopping, Stale: req.Stale})
 	} else {
-		found, err = query.GetExecution(ctx, s.Shards, id, req.Stale, req.WithPayload)
+		found, err = reads.GetExecution(ctx, s.Shards, id, req.Stale, req.WithPayload)
 	}
 	if err == nil && req.WithSummary {
-		found.Summary, err = query.SummarizeExecution(ctx, s.Shards, found.Row, req.Stale)
+		found.Summary, err = reads.SummarizeExecution(ctx, s.Shards, found.Row, req.Stale)
 	}
 	if err != nil {
 		return nil, explainMissing(ctx, req.Id, err)
@@ -61,13 +62,13 @@ func (s *Service) GetExecution(ctx context.Context, req *carillonv1.GetExecution
 	return &carillonv1.GetExecutionResponse{Execution: showExecution(found, true)}, nil
 }
 
-func showExecution(found query.Execution, withResult bool) *carillonv1.Execution {
-	shown := convert.Execution(found.Row, fsm.ExecutionID(found.Row), withResult)
+func showExecution(found reads.Execution, withResult bool) *carillonv1.Execution {
+	shown := convert.Execution(found.Row, keys.ExecutionID(found.Row), withResult)
 	if shown.JobSummary = found.Summary; withResult || found.Summary != nil {
-		shown.ItemValue = query.ItemValue(found.Row)
+		shown.ItemValue = reads.ItemValue(found.Row)
 	}
 	if found.Summary != nil {
-		shown.TaskName = fsm.TaskNameOf(found.Row).Name
+		shown.TaskName = rows.TaskNameOf(found.Row).Name
 	}
 	shown.Payload = found.Payload
 	shown.BlockedCount, shown.BlockedJobIds = found.Blocked.Count, found.Blocked.JobIDs
@@ -84,7 +85,7 @@ func (s *Service) CancelExecution(
 		return nil, err
 	}
 	err := propose.RetryIfMoved(func() error {
-		found, err := query.GetExecution(ctx, s.Shards, id, false, false)
+		found, err := reads.GetExecution(ctx, s.Shards, id, false, false)
 		if err != nil {
 			return explainMissing(ctx, req.Id, err)
 		}
@@ -104,7 +105,7 @@ func (s *Service) CancelExecution(
 	if err != nil {
 		return nil, err
 	}
-	found, err := query.GetExecution(ctx, s.Shards, id, false, false)
+	found, err := reads.GetExecution(ctx, s.Shards, id, false, false)
 	if err != nil {
 		return nil, err
 	}
@@ -129,13 +130,13 @@ func (s *Service) ListExecutions(
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	list := query.ExecutionList(req, where)
-	paging := query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale, WithSummary: req.WithSummary}
+	list := reads.ExecutionList(req, where)
+	paging := reads.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale, WithSummary: req.WithSummary}
 	if req.NewestFirst {
 		return s.listFinished(ctx, list, where, req.Payloads, paging)
 	}
-	executions, next, err := query.ListExecutions(ctx, s.Shards, list, where, req.Payloads, paging,
-		func(found query.Execution) *carillonv1.Execution { return showExecution(found, false) })
+	executions, next, err := reads.ListExecutions(ctx, s.Shards, list, where, req.Payloads, paging,
+		func(found reads.Execution) *carillonv1.Execution { return showExecution(found, false) })
 	if err != nil {
 		return nil, err
 	}
@@ -143,9 +144,9 @@ func (s *Service) ListExecutions(
 }
 
 func (s *Service) listFinished(
-	ctx context.Context, list shard.List, where *storagev1.Selection, withPayloads bool, paging query.Paging,
+	ctx context.Context, list shard.List, where *storagev1.Selection, withPayloads bool, paging reads.Paging,
 ) (*carillonv1.ListExecutionsResponse, error) {
-	page, next, err := query.ListFinishedExecutions(ctx, s.Shards, list, where, withPayloads, paging)
+	page, next, err := reads.ListFinishedExecutions(ctx, s.Shards, list, where, withPayloads, paging)
 	if err != nil {
 		return nil, err
 	}

@@ -6,16 +6,16 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/api/jobid"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // This file tags generated ids for queues with exact_key_limits. A node's own view of the setting plays no part, because a retry
 // must find its receipt whichever id the first try got. A create is proposed under its plain id, and then under the tagged and the
-// plain id in turn for as long as the state machine redirects it (see ExactKeys.Redirect in fsm/internal/settings).
+// plain id in turn for as long as the state machine redirects it (see ExactKeys.Redirect in fsm/settings).
 
 // maxRedirects is reached only while shards disagree about the setting. Otherwise there is one redirect if it is on, and there are
 // two if it has been turned off.
@@ -34,7 +34,7 @@ type redirects struct {
 func (r redirects) isTagged() bool { return r.count%2 == 1 }
 
 // follow advances to the create's other id.
-func (r *redirects) follow(refusal *fsm.Refusal) error {
+func (r *redirects) follow(refusal *result.Refusal) error {
 	if r.count == maxRedirects {
 		return errSettingInFlux
 	}
@@ -42,8 +42,8 @@ func (r *redirects) follow(refusal *fsm.Refusal) error {
 	return nil
 }
 
-func isRedirect(c *storagev1.CreateJob, r *fsm.Refusal) bool {
-	return c.AutoTag && r != nil && r.Code == fsm.Aborted
+func isRedirect(c *storagev1.CreateJob, r *result.Refusal) bool {
+	return c.AutoTag && r != nil && r.Code == result.Aborted
 }
 
 // mayAutoTag reports whether a job has a fairness key, and an id that its producer will take from the response. The SDKs
@@ -61,11 +61,11 @@ func mayAutoTag(req *carillonv1.CreateJobRequest) bool {
 // no key that orders them, so other items may overtake them.
 func (s *Service) proposeWithRedirects(
 	ctx context.Context, creates []*storagev1.CreateJob, order sequenceOrder,
-	rebuild func(i int, via redirects) error, done func(i int, item fsm.Item, err error),
+	rebuild func(i int, via redirects) error, done func(i int, item result.Item, err error),
 ) {
 	for left, count := creates, 0; ; count++ {
-		redirected := map[int]*fsm.Refusal{}
-		s.proposeCreates(ctx, left, order, func(i int, item fsm.Item, err error) {
+		redirected := map[int]*result.Refusal{}
+		s.proposeCreates(ctx, left, order, func(i int, item result.Item, err error) {
 			if err == nil && isRedirect(creates[i], item.Refusal) {
 				redirected[i] = item.Refusal
 			} else {
@@ -86,7 +86,7 @@ func (s *Service) proposeWithRedirects(
 				err = s.admitJob(creates[i])
 			}
 			if err != nil {
-				done(i, fsm.Item{}, err)
+				done(i, result.Item{}, err)
 			} else {
 				left[i] = creates[i]
 			}

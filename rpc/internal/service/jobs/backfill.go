@@ -5,18 +5,19 @@ import (
 	"context"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
-	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // backfillPoll is how often a waiting call checks the progress of its backfill.
@@ -38,11 +39,11 @@ func (s *Service) BackfillJob(
 		return nil, err
 	}
 	start.Tenant, start.JobId = ref.Tenant, ref.ID
-	start.Id = cmp.Or(req.BackfillId, ident.New())
-	start.Hash = ident.HashOf("backfill", start)
+	start.Id = cmp.Or(req.BackfillId, propose.NewID())
+	start.Hash = propose.HashOf("backfill", start)
 	shard := s.Shards.ShardOf(ref.Tenant, ref.ID)
 	var done func(made bool)
-	start.OverQuota, done = s.Admitter.TakeQuota(ctx, quotaTimeout, shard, ref.Tenant, fsm.Usage{ReadyExecutions: 1})
+	start.OverQuota, done = s.Admitter.TakeQuota(ctx, quotaTimeout, shard, ref.Tenant, rows.Usage{ReadyExecutions: 1})
 	var task *storagev1.Task
 	err := propose.RetryIfMoved(func() (err error) {
 		cmd := call.NewCommand(ctx)
@@ -53,7 +54,7 @@ func (s *Service) BackfillJob(
 		task = result.Task
 		return err
 	})
-	done(mayHaveCreated(fsm.Item{}, err))
+	done(mayHaveCreated(result.Item{}, err))
 	if err == nil && !task.Finished && !start.InTurn {
 		task, err = s.awaitBackfill(ctx, ref, task)
 	}
@@ -80,11 +81,11 @@ func parseBackfill(v *validate.Violations, req *carillonv1.BackfillJobRequest, n
 	case out.ToMs > nowMS:
 		v.Add("to", "is %s, which is in the future", req.To.AsTime().Format(time.RFC3339))
 	}
-	most := uint32(fsm.MaxBackfill)
+	most := uint32(bound.MaxBackfill)
 	switch req.Overlap {
 	case carillonv1.Overlap_OVERLAP_UNSPECIFIED, carillonv1.Overlap_OVERLAP_ALLOW:
 	case carillonv1.Overlap_OVERLAP_QUEUE_ALL:
-		out.InTurn, most = true, fsm.MaxBackfillInTurn
+		out.InTurn, most = true, bound.MaxBackfillInTurn
 	default:
 		v.Add("overlap", "is %s; a backfill supports only OVERLAP_ALLOW and OVERLAP_QUEUE_ALL", req.Overlap)
 	}
@@ -101,7 +102,7 @@ func parseBackfill(v *validate.Violations, req *carillonv1.BackfillJobRequest, n
 // cannot count itself. It returns a copy of start that is tied to the job version that was checked.
 func (s *Service) checkBackfillSize(ctx context.Context, ref validate.JobRef, start *storagev1.StartBackfill) (*storagev1.StartBackfill, error) {
 	start = start.CloneVT()
-	view, err := query.FindJob(ctx, s.Shards, ref.Key(), false)
+	view, err := reads.FindJob(ctx, s.Shards, ref.Key(), false)
 	cron := view.Job.GetSchedule().GetCron()
 	if view.Job != nil {
 		start.ExpectedVersion = view.Job.Version
@@ -114,7 +115,7 @@ func (s *Service) checkBackfillSize(ctx context.Context, ref validate.JobRef, st
 		return nil, err
 	}
 	defer done()
-	_, _, n, more, err := s.Eval.Calendar.Pass(cron, start.FromMs-1, start.ToMs, fsm.MaxBackfill)
+	_, _, n, more, err := s.Eval.Calendar.Pass(cron, start.FromMs-1, start.ToMs, bound.MaxBackfill)
 	switch {
 	case err != nil:
 		return nil, err
@@ -140,7 +141,7 @@ func (s *Service) awaitBackfill(ctx context.Context, ref validate.JobRef, task *
 			return task, nil
 		case <-tick.C:
 		}
-		latest, err := query.FindBackfill(ctx, s.Shards, ref.Key(), task.Id)
+		latest, err := reads.FindBackfill(ctx, s.Shards, ref.Key(), task.Id)
 		if err != nil {
 			return nil, err
 		}

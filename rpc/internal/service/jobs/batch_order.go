@@ -4,7 +4,8 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
@@ -25,7 +26,7 @@ func orderKeyOf(c *storagev1.CreateJob) orderKey {
 	switch {
 	case c.GetTemplate().GetSequence() != nil:
 		return orderKey{tenant: c.Tenant, queue: c.Template.Queue, sequence: c.Template.Sequence.Key}
-	case c != nil && fsm.IsKeyed(c):
+	case c != nil && spec.IsKeyed(c):
 		return orderKey{tenant: c.Tenant, idPrefix: c.JobId}
 	}
 	return orderKey{}
@@ -48,12 +49,12 @@ func createChunks(s propose.Client, creates []*storagev1.CreateJob) []*propose.C
 		switch {
 		case c == nil:
 			return propose.ChunkKey{}, 0, false
-		case fsm.IsKeyed(c):
-			return ofKey[orderKeyOf(c)], max(c.SizeVT(), propose.MaxChunkBytes/fsm.MaxKeyedBatch), true
+		case spec.IsKeyed(c):
+			return ofKey[orderKeyOf(c)], max(c.SizeVT(), propose.MaxChunkBytes/bound.MaxKeyedBatch), true
 		case c.Template.GetSequence() != nil:
-			return ofKey[orderKeyOf(c)], max(c.SizeVT(), fsm.LeastJobBytes), true
+			return ofKey[orderKeyOf(c)], max(c.SizeVT(), bound.LeastJobBytes), true
 		}
-		return propose.ChunkKey{Shard: m.ShardOf(c.Tenant, c.JobId), Priority: c.Template.GetPriority()}, max(c.SizeVT(), fsm.LeastJobBytes), true
+		return propose.ChunkKey{Shard: m.ShardOf(c.Tenant, c.JobId), Priority: c.Template.GetPriority()}, max(c.SizeVT(), bound.LeastJobBytes), true
 	})
 }
 

@@ -5,21 +5,22 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard"
 )
 
 // PrepareChild authorizes and validates a job that a handler starts, and reserves its quota. Unless it fails, the caller must pass
 // the result of its proposal to done.
 func (s *Service) PrepareChild(
-	ctx context.Context, parent fsm.Identity, spec *carillonv1.JobSpec,
-) (c *storagev1.CreateJob, done func(fsm.Item, error), err error) {
+	ctx context.Context, parent keys.Identity, spec *carillonv1.JobSpec,
+) (c *storagev1.CreateJob, done func(result.Item, error), err error) {
 	if err := guard.CallerOf(ctx).AuthorizeChild(ctx, parent.Tenant, spec); err != nil {
 		return nil, nil, err
 	}
@@ -44,7 +45,7 @@ func (s *Service) PrepareChild(
 		return nil, nil, err
 	}
 	release := s.takeQuota(ctx, c, 0)
-	return c, func(item fsm.Item, err error) { release(mayHaveCreated(item, err)) }, nil
+	return c, func(item result.Item, err error) { release(mayHaveCreated(item, err)) }, nil
 }
 
 // checkChild refuses the fields that would put a child into another shard than its parent's, or give it several outcomes.

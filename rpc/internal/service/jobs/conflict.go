@@ -9,29 +9,31 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // onlyIdentityDiffers reports whether the state machine found no differing field other than the idempotency key. The jobs
 // may still differ: once a one-shot job has fired, its template is in the execution, which the state machine does not read.
-func onlyIdentityDiffers(r *fsm.Refusal) bool {
+func onlyIdentityDiffers(r *result.Refusal) bool {
 	return slices.Equal(r.Fields, []string{"idempotency_key"})
 }
 
 // createConflict returns the API error for a rejected create. If the job was created by another request, the error names the
 // differing fields where possible. It never names the idempotency key, which is not part of the body.
-func (s *Service) createConflict(ctx context.Context, create *storagev1.CreateJob, refusal *fsm.Refusal) error {
+func (s *Service) createConflict(ctx context.Context, create *storagev1.CreateJob, refusal *result.Refusal) error {
 	if guard.CallerOf(ctx).HidesConflict(create, refusal) {
 		return apierror.FromRefusal(existsFromAnother(create))
 	}
 	if !onlyIdentityDiffers(refusal) {
 		return apierror.FromRefusal(apierror.WithJobPrefix(refusal))
 	}
-	view, err := query.FindJob(ctx, s.Shards, fsm.JobRef{Tenant: create.Tenant, JobID: create.JobId}, false)
+	view, err := reads.FindJob(ctx, s.Shards, keys.JobRef{Tenant: create.Tenant, JobID: create.JobId}, false)
 	if err != nil {
 		return err
 	}
@@ -51,11 +53,11 @@ func (s *Service) createConflict(ctx context.Context, create *storagev1.CreateJo
 }
 
 // existsFromAnother returns a conflict that names no fields. Batches use it because finding them costs one read per item.
-func existsFromAnother(c *storagev1.CreateJob) *fsm.Refusal {
-	if fsm.IsKeyed(c) {
-		return &fsm.Refusal{Code: fsm.AlreadyExists, Message: "the idempotency key was already used by a different request"}
+func existsFromAnother(c *storagev1.CreateJob) *result.Refusal {
+	if spec.IsKeyed(c) {
+		return &result.Refusal{Code: result.AlreadyExists, Message: "the idempotency key was already used by a different request"}
 	}
-	return &fsm.Refusal{Code: fsm.AlreadyExists, Message: fmt.Sprintf("job %q was already created by a different request", c.JobId)}
+	return &result.Refusal{Code: result.AlreadyExists, Message: fmt.Sprintf("job %q was already created by a different request", c.JobId)}
 }
 
 // templateDifference returns the fields in which a requested template differs from a stored one. The stored payload is

@@ -7,21 +7,22 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	"github.com/carillon-scheduler/carillon/internal/api/idhash"
 	"github.com/carillon-scheduler/carillon/internal/api/jobid"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
-	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 func (s *Service) CreateJob(ctx context.Context, req *carillonv1.CreateJobRequest) (*carillonv1.CreateJobResponse, error) {
@@ -50,29 +51,29 @@ func (s *Service) CreateJob(ctx context.Context, req *carillonv1.CreateJobReques
 }
 
 // proposeCreate proposes a single create and follows its redirects. It returns the last command and its result.
-func (s *Service) proposeCreate(ctx context.Context, req *carillonv1.CreateJobRequest, via redirects) (*storagev1.CreateJob, fsm.Item, error) {
+func (s *Service) proposeCreate(ctx context.Context, req *carillonv1.CreateJobRequest, via redirects) (*storagev1.CreateJob, result.Item, error) {
 	warnings := call.From(ctx).Warnings
 	create, err := s.createWithHorizon(ctx, req, via)
 	if err == nil {
 		err = s.admitJob(create)
 	}
 	if err != nil {
-		return nil, fsm.Item{}, err
+		return nil, result.Item{}, err
 	}
 	done := s.takeQuota(ctx, create, quotaTimeout)
 	cmd := call.NewCommand(ctx)
 	cmd.CreateJobs = &storagev1.CreateJobs{Items: []*storagev1.CreateJob{create}}
 	items, err := s.Shards.ProposeItems(ctx, s.Shards.ShardOf(create.Tenant, create.JobId), cmd, 1)
 	if err != nil {
-		done(mayHaveCreated(fsm.Item{}, err))
-		return nil, fsm.Item{}, err
+		done(mayHaveCreated(result.Item{}, err))
+		return nil, result.Item{}, err
 	}
 	done(mayHaveCreated(items[0], nil))
 	if !isRedirect(create, items[0].Refusal) {
 		return create, items[0], nil
 	}
 	if err := via.follow(items[0].Refusal); err != nil {
-		return nil, fsm.Item{}, err
+		return nil, result.Item{}, err
 	}
 	call.From(ctx).Warnings = warnings // the request is validated again
 	return s.proposeCreate(ctx, req, via)
@@ -146,7 +147,7 @@ func (s *Service) finishBatch(
 	caller, duplicates := guard.CallerOf(ctx), map[int]validate.JobRef{}
 	var lastErr error
 	var lastItem *carillonv1.ItemError
-	finish := func(i int, item fsm.Item, err error) {
+	finish := func(i int, item result.Item, err error) {
 		if err == nil && item.Refusal != nil {
 			refusal := item.Refusal
 			if onlyIdentityDiffers(refusal) || caller.HidesConflict(creates[i], refusal) {
@@ -184,7 +185,7 @@ func (s *Service) finishBatch(
 // Finished proposals can free reserved quota, because retries create nothing and the size of new jobs is overestimated.
 // Items that were rejected for quota are therefore proposed again, and done is called for them again, as long as each round
 // creates a job. The later items of their sequences go with them.
-func (s *Service) proposeCreates(ctx context.Context, creates []*storagev1.CreateJob, order sequenceOrder, done func(i int, item fsm.Item, err error)) {
+func (s *Service) proposeCreates(ctx context.Context, creates []*storagev1.CreateJob, order sequenceOrder, done func(i int, item result.Item, err error)) {
 	// left holds the creates still to propose. refused marks those that a later round may get accepted.
 	left, refused := slices.Clone(creates), make([]bool, len(creates))
 	release := make([]func(made bool), len(left))
@@ -208,7 +209,7 @@ func (s *Service) proposeCreates(ctx context.Context, creates []*storagev1.Creat
 			}
 			cmd.CreateJobs = &storagev1.CreateJobs{Items: items}
 			return cmd
-		}, func(i int, item fsm.Item, err error) {
+		}, func(i int, item result.Item, err error) {
 			release[i](mayHaveCreated(item, err))
 			made = made || err == nil && mayHaveCreated(item, nil)
 			left[i], refused[i] = nil, err == nil && mayPassWithQuota(item.Refusal)
@@ -241,8 +242,8 @@ func (s *Service) proposeCreates(ctx context.Context, creates []*storagev1.Creat
 }
 
 // mayPassWithQuota reports whether r refuses a create for its tenant's quota, or only because of an earlier item of its sequence.
-func mayPassWithQuota(r *fsm.Refusal) bool {
-	return r != nil && (r.Code == fsm.ResourceExhausted && !backend.IsDiskReserve(r) || r.Code == fsm.FailedPrecondition && r.Field == "sequence_key")
+func mayPassWithQuota(r *result.Refusal) bool {
+	return r != nil && (r.Code == result.ResourceExhausted && !backend.IsDiskReserve(r) || r.Code == result.FailedPrecondition && r.Field == "sequence_key")
 }
 
 // batchItem builds the command for one item of a batch. Once the batch has run for timetable.BatchHorizonMS, it omits the horizon and
@@ -291,7 +292,7 @@ func (s *Service) createOf(
 	if err := v.Finish(ctx); err != nil {
 		return nil, err
 	}
-	if fsm.IsKeyed(create) {
+	if spec.IsKeyed(create) {
 		identifyKeyed(create, req.Job.Retry, key, requestID, index)
 	} else {
 		identify(create, req.Job.Retry, key, requestID, index, req.Job.TagId || via.isTagged())
@@ -315,14 +316,14 @@ func identify(create *storagev1.CreateJob, retry *carillonv1.RetryPolicy, key, r
 	keyHash := uint64(0)
 	switch {
 	case create.JobId != "" && key != "":
-		keyHash = ident.HashKey(key)
+		keyHash = propose.HashKey(key)
 	case create.JobId != "" && requestID != "":
-		keyHash = ident.HashKey(ident.JobIDFromBatch(create.Tenant, requestID, index))
+		keyHash = propose.HashKey(propose.JobIDFromBatch(create.Tenant, requestID, index))
 	case create.JobId != "":
 	case key != "":
-		create.JobId, keyHash = ident.JobIDFromKey(create.Tenant, key), ident.KeyInID
+		create.JobId, keyHash = propose.JobIDFromKey(create.Tenant, key), propose.KeyInID
 	case requestID != "":
-		create.JobId, keyHash = ident.JobIDFromBatch(create.Tenant, requestID, index), ident.KeyInID
+		create.JobId, keyHash = propose.JobIDFromBatch(create.Tenant, requestID, index), propose.KeyInID
 	default:
 		create.JobId = jobid.New()
 	}
@@ -360,13 +361,13 @@ func estimateStoredBytes(c *storagev1.CreateJob) int64 {
 // takeQuota reserves tenant quota for a job that may be new. The returned function ends the reservation.
 func (s *Service) takeQuota(ctx context.Context, c *storagev1.CreateJob, timeout time.Duration) (done func(made bool)) {
 	c.OverQuota = "" // may be set from an earlier round
-	work := fsm.Usage{PendingJobs: 1, StoredBytes: estimateStoredBytes(c)}
+	work := rows.Usage{PendingJobs: 1, StoredBytes: estimateStoredBytes(c)}
 	c.OverQuota, done = s.Admitter.TakeQuota(ctx, timeout, s.Shards.ShardOf(c.Tenant, c.JobId), c.Tenant, work)
 	return done
 }
 
 // mayHaveCreated reports whether a proposal created something new or might have.
-func mayHaveCreated(item fsm.Item, err error) bool {
+func mayHaveCreated(item result.Item, err error) bool {
 	var (
 		unavailable *shard.Unavailable
 		overloaded  *shard.Overloaded
@@ -400,7 +401,7 @@ func (s *Service) FirstOf(
 }
 
 // ReceiptOf is the receipt of an accepted create.
-func ReceiptOf(c *storagev1.CreateJob, item *fsm.Item) *carillonv1.JobReceipt {
+func ReceiptOf(c *storagev1.CreateJob, item *result.Item) *carillonv1.JobReceipt {
 	return &carillonv1.JobReceipt{
 		Id: cmp.Or(item.JobID, c.JobId), Tenant: c.Tenant, Incarnation: item.Incarnation, Version: cmp.Or(item.Version, 1),
 		CreateTime: convert.Time(item.CreatedMS), NextTime: convert.OptionalTime(item.FirstMS), Outcome: carillonv1.CreateOutcome(item.Create),

@@ -5,10 +5,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
 
@@ -22,7 +22,7 @@ var omittedRetry = new(validate.Violations).Retry("", nil)
 // hashCreate returns the hashes of a create without and with safe defaults. Each treats a retry setting that has its default value like
 // an omitted one.
 func hashCreate(c *storagev1.CreateJob, requested *carillonv1.RetryPolicy) (former, safe []byte) {
-	former, safe = ident.HashCreate(c)
+	former, safe = propose.HashCreate(c)
 	if requested == nil {
 		return former, safe
 	}
@@ -33,7 +33,7 @@ func hashCreate(c *storagev1.CreateJob, requested *carillonv1.RetryPolicy) (form
 	} else {
 		c.Template.Retry.Pinned = 1 // its values may be those that stand for omissions
 	}
-	_, safe = ident.HashCreate(c)
+	_, safe = propose.HashCreate(c)
 	c.Template.Retry = stored
 	return former, safe
 }
@@ -56,7 +56,7 @@ func (s *Service) completeTemplate(
 	if err := s.Level.RequireOptions(ctx, t, updated...); err != nil {
 		return err
 	}
-	t.SafeDefaults, err = s.Level.ShardHasLevel(ctx, job.Key(), fsm.SafeDefaultsLevel)
+	t.SafeDefaults, err = s.Level.ShardHasLevel(ctx, job.Key(), bound.SafeDefaultsLevel)
 	if err != nil || t.Retry == nil || requested == nil {
 		return err
 	}

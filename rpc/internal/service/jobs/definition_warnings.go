@@ -3,7 +3,9 @@ package jobs
 import (
 	"context"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
@@ -15,12 +17,12 @@ func (s *Service) warnIfDead(ctx context.Context, ref validate.JobRef, job *cari
 	if job.Schedule.GetAt() == nil || job.NextTime != nil {
 		return
 	}
-	id := inspect(ctx, s.Shards, ref, false, func(r fsm.Reader) string {
-		f, _ := fsm.ReadFinished(r, ref.Tenant, ref.ID)
+	id := inspect(ctx, s.Shards, ref, false, func(r rows.Reader) string {
+		f, _ := query.ReadFinished(r, ref.Tenant, ref.ID)
 		if f.Execution.GetState() != storagev1.ExecutionState_EXECUTION_STATE_DEAD || f.Execution.UpdatedTemplate == nil {
 			return ""
 		}
-		return fsm.ExecutionID(f.Execution)
+		return keys.ExecutionID(f.Execution)
 	})
 	if id != "" {
 		call.WarnOfState(ctx, "requeue_needed", "the job is a dead letter, and runs with its new definition only when you requeue it "+

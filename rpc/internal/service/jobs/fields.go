@@ -3,7 +3,10 @@ package jobs
 import (
 	"cmp"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/cron/schedule"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -11,7 +14,6 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
-	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 // storeJobFields validates a job's settings and returns their stored form, with defaults filled in. It leaves the id, tenant, queue,
@@ -54,7 +56,7 @@ func jobOfRow(ref validate.JobRef, j *storagev1.Job) *carillonv1.Job {
 		Id: ref.ID, Tenant: ref.Tenant, Queue: cmp.Or(t.GetQueue(), j.Queue), Schedule: convert.Schedule(j.Schedule), CatchUp: carillonv1.CatchUp(j.CatchUp),
 		CatchUpWindow: convert.OptionalDuration(j.CatchUpWindowMs), ContentType: t.GetContentType(), PayloadRef: t.GetPayloadRef(),
 		Labels: convert.Map(j.Labels), Headers: convert.Map(t.GetHeaders()), FairnessKey: cmp.Or(t.GetFairnessKey(), j.FairnessKey),
-		Retry: convert.Retry(fsm.EffectiveRetry(t, j.QueueRetry)), OwnRetry: convert.OwnRetry(t.GetRetry()),
+		Retry: convert.Retry(spec.EffectiveRetry(t, j.QueueRetry)), OwnRetry: convert.OwnRetry(t.GetRetry()),
 		Lease: convert.OptionalDuration(t.GetLeaseMs()), StartDeadline: convert.OptionalDuration(t.GetStartDeadlineMs()),
 		Retention: convert.OptionalDuration(t.GetRetentionMs()), Version: j.Version, Incarnation: j.Incarnation,
 		State: convert.JobStates[j.State], CreateTime: convert.Time(j.CreatedMs), UpdateTime: convert.Time(max(j.CreatedMs, j.UpdatedMs)),
@@ -83,7 +85,7 @@ func jobOfRow(ref validate.JobRef, j *storagev1.Job) *carillonv1.Job {
 }
 
 // jobOf converts a job to its API form, without the payload.
-func jobOf(view *fsm.JobView) *carillonv1.Job {
+func jobOf(view *query.JobView) *carillonv1.Job {
 	out := jobOfRow(validate.JobRef{Tenant: view.Tenant, ID: view.JobID}, view.Job)
 	out.State = convert.JobStates[view.State]
 	out.NextTime = convert.OptionalTime(view.NextMS)
@@ -91,7 +93,7 @@ func jobOf(view *fsm.JobView) *carillonv1.Job {
 }
 
 // jobOfResult converts the job in a command's result to its API form.
-func jobOfResult(cal *schedule.Calendar, ref validate.JobRef, result *fsm.Result) *carillonv1.Job {
+func jobOfResult(cal *schedule.Calendar, ref validate.JobRef, result *result.Result) *carillonv1.Job {
 	out := jobOfRow(ref, result.Job)
 	timetable.ShowTimes(cal, out, result.Job)
 	return out

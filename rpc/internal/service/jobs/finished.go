@@ -7,13 +7,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 const (
@@ -38,13 +39,13 @@ func (s *Service) eachFinished(ctx context.Context, jobs map[int]validate.JobRef
 	if len(jobs) == 0 {
 		return
 	}
-	keys := map[int]fsm.JobRef{}
+	keys := map[int]keys.JobRef{}
 	for i, ref := range jobs {
 		keys[i] = ref.Key()
 	}
 	ctx, cancel := context.WithTimeout(ctx, warningReadTimeout)
 	defer cancel()
-	for i, f := range query.FinishedJobs(ctx, s.Shards, keys) {
+	for i, f := range reads.FinishedJobs(ctx, s.Shards, keys) {
 		if guard.CallerOf(ctx).MayRead(jobs[i].Tenant, cmp.Or(f.Job.GetTemplate().GetQueue(), f.Job.Queue, access.All)) {
 			fn(i, finishedWarning(jobs[i].ID, f))
 		}
@@ -52,7 +53,7 @@ func (s *Service) eachFinished(ctx context.Context, jobs map[int]validate.JobRef
 }
 
 // finishedWarning says that a job will not run again, and how to get another run.
-func finishedWarning(id string, f fsm.FinishedJob) call.Warning {
+func finishedWarning(id string, f query.FinishedJob) call.Warning {
 	what, remedy := "already exists and has finished", "use a new id or idempotency key, trigger the job, or delete it first"
 	if e := f.Execution; e != nil {
 		state := strings.ToLower(strings.TrimPrefix(e.State.String(), "EXECUTION_STATE_"))

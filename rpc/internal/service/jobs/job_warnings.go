@@ -7,22 +7,24 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // inspect reads a job's shard for the sake of a warning, and returns the zero value if that fails.
-func inspect[T any](ctx context.Context, shards propose.Client, ref validate.JobRef, stale bool, read func(fsm.Reader) T) T {
+func inspect[T any](ctx context.Context, shards propose.Client, ref validate.JobRef, stale bool, read func(rows.Reader) T) T {
 	ctx, cancel := context.WithTimeout(ctx, warningReadTimeout)
 	defer cancel()
-	found, _ := query.OfJob(ctx, shards, ref.Key(), stale, func(r fsm.Reader) (T, error) { return read(r), nil })
+	found, _ := reads.OfJob(ctx, shards, ref.Key(), stale, func(r rows.Reader) (T, error) { return read(r), nil })
 	return found
 }
 
@@ -34,12 +36,12 @@ type triggered struct {
 
 // warnOfTrigger warns if a triggered execution does not run yet.
 func (s *Service) warnOfTrigger(ctx context.Context, ref validate.JobRef, executionID string) {
-	t := inspect(ctx, s.Shards, ref, false, func(r fsm.Reader) (t triggered) {
-		view, ok := fsm.GetJob(r, ref.Tenant, ref.ID)
+	t := inspect(ctx, s.Shards, ref, false, func(r rows.Reader) (t triggered) {
+		view, ok := query.GetJob(r, ref.Tenant, ref.ID)
 		if !ok || view.State == storagev1.JobState_JOB_STATE_DELETED {
 			return t
 		}
-		t.job, t.stoppedBy = jobOf(&view), fsm.NewStops(r, ref.Tenant).Of(view.Job)
+		t.job, t.stoppedBy = jobOf(&view), query.NewStops(r, ref.Tenant).Of(view.Job)
 		return t
 	})
 	if t.job == nil || !guard.CallerOf(ctx).MayRead(ref.Tenant, cmp.Or(t.job.Queue, access.All)) {
@@ -59,7 +61,7 @@ func (s *Service) warnOfTrigger(ctx context.Context, ref validate.JobRef, execut
 
 // warnOfLeftBehind warns of the executions that did not follow a recurring job to its new queue.
 func (s *Service) warnOfLeftBehind(ctx context.Context, ref validate.JobRef) {
-	left := inspect(ctx, s.Shards, ref, false, func(r fsm.Reader) []*storagev1.Execution { return fsm.LeftBehind(r, ref.Tenant, ref.ID) })
+	left := inspect(ctx, s.Shards, ref, false, func(r rows.Reader) []*storagev1.Execution { return query.LeftBehind(r, ref.Tenant, ref.ID) })
 	left = slices.DeleteFunc(left, func(e *storagev1.Execution) bool {
 		return !guard.CallerOf(ctx).MayRead(ref.Tenant, e.Template.GetQueue())
 	})
@@ -67,7 +69,7 @@ func (s *Service) warnOfLeftBehind(ctx context.Context, ref validate.JobRef) {
 		return
 	}
 	first := left[0]
-	id, queue := fsm.ExecutionID(first), first.Template.GetQueue()
+	id, queue := keys.ExecutionID(first), first.Template.GetQueue()
 	others := ""
 	if len(left) > 1 {
 		others = fmt.Sprintf(" (as are at least %d more of the job's executions, there or in other earlier queues)", len(left)-1)
@@ -83,8 +85,8 @@ func (s *Service) warnOfLeftBehind(ctx context.Context, ref validate.JobRef) {
 
 // hasEnded reports whether one of a job's executions is known to be over, so that warnings about it would be out of date.
 func (s *Service) hasEnded(ctx context.Context, ref validate.JobRef, executionID string) bool {
-	return inspect(ctx, s.Shards, ref, false, func(r fsm.Reader) bool {
-		e, _, ok := fsm.Find(r, executionID)
+	return inspect(ctx, s.Shards, ref, false, func(r rows.Reader) bool {
+		e, _, ok := query.Find(r, executionID)
 		return !ok || e.FinishedMs != 0
 	})
 }

@@ -5,19 +5,21 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
-	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 func (s *Service) GetJob(ctx context.Context, req *carillonv1.GetJobRequest) (*carillonv1.GetJobResponse, error) {
@@ -26,12 +28,12 @@ func (s *Service) GetJob(ctx context.Context, req *carillonv1.GetJobRequest) (*c
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	found, err := query.GetJob(ctx, s.Shards, ref.Key(), req.Stale)
+	found, err := reads.GetJob(ctx, s.Shards, ref.Key(), req.Stale)
 	if err != nil {
 		return nil, err
 	}
 	if req.WithSummary {
-		found.Summary = query.SummarizeJob(found.View)
+		found.Summary = reads.SummarizeJob(found.View)
 	}
 	job := s.showJob(found).sendTo(guard.CallerOf(ctx))
 	job.Payload = found.View.Payload
@@ -128,7 +130,7 @@ func (s *Service) updateOf(ctx context.Context, v *validate.Violations, u *jobUp
 		timetable.SetOffset(update.Schedule, u.ref.ID)
 	}
 	if update.Hash = u.hash; u.hash == nil {
-		update.Hash = ident.HashUpdate(update)
+		update.Hash = propose.HashUpdate(update)
 	}
 	if err := s.completeTemplate(ctx, u.ref, update.Template, u.patch.Retry, update.Fields...); err != nil {
 		return nil, err
@@ -182,7 +184,7 @@ func (s *Service) ResumeJob(ctx context.Context, req *carillonv1.ResumeJobReques
 		update.Fields, update.Pause = append(update.Fields, "pause"), &storagev1.Pause{Resume: rule}
 	}
 	// Read the other pauses first, so that a failed read cannot turn an accepted resume into an error.
-	stopped, err := query.StoppedBy(ctx, s.Shards, ref.Key())
+	stopped, err := reads.StoppedBy(ctx, s.Shards, ref.Key())
 	if err != nil {
 		return nil, err
 	}
@@ -209,7 +211,7 @@ func (s *Service) proposeUpdate(
 ) (*carillonv1.Job, error) {
 	update.Tenant, update.JobId = ref.Tenant, ref.ID
 	if update.Hash == nil {
-		update.Hash = ident.HashUpdate(update)
+		update.Hash = propose.HashUpdate(update)
 	}
 	update.IdempotencyKey = recordKeyOf(method, key)
 	cmd := call.NewCommand(ctx)
@@ -229,7 +231,7 @@ func (s *Service) DeleteJob(ctx context.Context, req *carillonv1.DeleteJobReques
 		return nil, err
 	}
 	if req.Incarnation != 0 {
-		if err := s.Level.RequireLevel(ctx, fsm.SafeDefaultsLevel, "incarnation"); err != nil {
+		if err := s.Level.RequireLevel(ctx, bound.SafeDefaultsLevel, "incarnation"); err != nil {
 			return nil, err
 		}
 	}
@@ -238,11 +240,11 @@ func (s *Service) DeleteJob(ctx context.Context, req *carillonv1.DeleteJobReques
 		Tenant: ref.Tenant, JobId: ref.ID, IdempotencyKey: req.IdempotencyKey, ExpectedVersion: req.ExpectedVersion,
 		Incarnation: req.Incarnation,
 	}
-	remove.Hash = ident.HashOf("delete", &storagev1.DeleteJob{Tenant: ref.Tenant, JobId: ref.ID})
-	var result fsm.Result
+	remove.Hash = propose.HashOf("delete", &storagev1.DeleteJob{Tenant: ref.Tenant, JobId: ref.ID})
+	var result result.Result
 	err := propose.RetryIfMoved(func() error {
 		// Executions beyond the limit are cancelled lazily, when they are next touched and the job's tombstone is found.
-		hints, err := query.LiveExecutionKeys(ctx, s.Shards, ref.Key(), fsm.MaxBatch)
+		hints, err := reads.LiveExecutionKeys(ctx, s.Shards, ref.Key(), bound.MaxBatch)
 		if err != nil {
 			return err
 		}
@@ -265,11 +267,11 @@ func (s *Service) TriggerJob(ctx context.Context, req *carillonv1.TriggerJobRequ
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	trigger := &storagev1.TriggerJob{Tenant: ref.Tenant, JobId: ref.ID, Discriminator: ident.DiscriminatorFromKey(req.IdempotencyKey)}
+	trigger := &storagev1.TriggerJob{Tenant: ref.Tenant, JobId: ref.ID, Discriminator: propose.DiscriminatorFromKey(req.IdempotencyKey)}
 	if trigger.Discriminator == "" {
-		trigger.Discriminator = ident.New()
+		trigger.Discriminator = propose.NewID()
 	}
-	trigger.Hash = ident.HashOf("trigger", trigger)
+	trigger.Hash = propose.HashOf("trigger", trigger)
 	shard := s.Shards.ShardOf(ref.Tenant, ref.ID)
 	if err := s.Admitter.Admit(shard, "", limits.TriggerPriority); err != nil {
 		return nil, err
@@ -278,30 +280,30 @@ func (s *Service) TriggerJob(ctx context.Context, req *carillonv1.TriggerJobRequ
 		return nil, err
 	}
 	var done func(made bool)
-	trigger.OverQuota, done = s.Admitter.TakeQuota(ctx, quotaTimeout, shard, ref.Tenant, fsm.Usage{ReadyExecutions: 1})
+	trigger.OverQuota, done = s.Admitter.TakeQuota(ctx, quotaTimeout, shard, ref.Tenant, rows.Usage{ReadyExecutions: 1})
 	cmd := call.NewCommand(ctx)
 	cmd.TriggerJob = trigger
-	result, err := s.Shards.Propose(ctx, shard, cmd)
-	isRetry := len(result.Items) > 0 && result.Items[0].Duplicate
-	done(mayHaveCreated(fsm.Item{Duplicate: isRetry}, err))
+	res, err := s.Shards.Propose(ctx, shard, cmd)
+	isRetry := len(res.Items) > 0 && res.Items[0].Duplicate
+	done(mayHaveCreated(result.Item{Duplicate: isRetry}, err))
 	if err != nil {
 		return nil, err
 	}
-	if !isRetry || !s.hasEnded(ctx, ref, result.ExecutionID) {
-		s.warnOfTrigger(ctx, ref, result.ExecutionID)
+	if !isRetry || !s.hasEnded(ctx, ref, res.ExecutionID) {
+		s.warnOfTrigger(ctx, ref, res.ExecutionID)
 	}
-	return &carillonv1.TriggerJobResponse{ExecutionId: result.ExecutionID}, nil
+	return &carillonv1.TriggerJobResponse{ExecutionId: res.ExecutionID}, nil
 }
 
 // checkNotWaiting refuses to trigger a one-shot job that has yet to fire, because it would run twice. A trigger that was accepted earlier
 // still gets its result.
 func (s *Service) checkNotWaiting(ctx context.Context, ref validate.JobRef, discriminator string) error {
-	isWaiting, err := query.OfJob(ctx, s.Shards, ref.Key(), false, func(r fsm.Reader) (bool, error) {
-		return fsm.TriggerRunsTwice(r, ref.Tenant, ref.ID, discriminator), nil
+	isWaiting, err := reads.OfJob(ctx, s.Shards, ref.Key(), false, func(r rows.Reader) (bool, error) {
+		return query.TriggerRunsTwice(r, ref.Tenant, ref.ID, discriminator), nil
 	})
 	if err != nil || !isWaiting {
 		return err
 	}
-	return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.FailedPrecondition, Message: "the one-shot job has not run yet, so a trigger " +
+	return &shard.Refused{Refusal: &result.Refusal{Code: result.FailedPrecondition, Message: "the one-shot job has not run yet, so a trigger " +
 		"would run it twice; to run it early, update its schedule (jobs update ID --in 0s), and resume it if it is paused"}}
 }

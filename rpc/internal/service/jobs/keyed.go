@@ -3,12 +3,12 @@ package jobs
 import (
 	"cmp"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/api/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
@@ -102,13 +102,13 @@ func identifyKeyed(c *storagev1.CreateJob, retry *carillonv1.RetryPolicy, idempo
 	c.JobId = keyPrefix(c)
 	c.Hash, c.OtherHash = hashCreate(c, retry)
 	if c.IdempotencyKey = idempotencyKey; idempotencyKey == "" && requestID != "" {
-		c.IdempotencyKey = ident.JobIDFromBatch(c.Tenant, requestID, index)
+		c.IdempotencyKey = propose.JobIDFromBatch(c.Tenant, requestID, index)
 	}
 }
 
 // addedJob reports whether an accepted create added a job. A debounce that replaces a waiting job adds none. One that replaces a
 // due job does, and its receipt then has version 1.
-func addedJob(item *fsm.Item) bool {
+func addedJob(item *result.Item) bool {
 	switch {
 	case item.Duplicate, item.Create == storagev1.CreateOutcome_CREATE_OUTCOME_EXISTS:
 		return false

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
-	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 )
 
 // warnIfKeyLimitInexact warns if a new job is subject to a per-key limit, but its id does not put it in the same shard as the
@@ -18,8 +18,8 @@ func (s *Service) warnIfKeyLimitInexact(ctx context.Context, c *storagev1.Create
 	if fairnessKey == "" {
 		return
 	}
-	isTagged, remedy := ident.HasTag(c.JobId), "give the queue exact_key_limits (--exact-key-limits), or create the jobs with tag_id (--tag-id)"
-	if fsm.IsKeyed(c) {
+	isTagged, remedy := propose.HasTag(c.JobId), "give the queue exact_key_limits (--exact-key-limits), or create the jobs with tag_id (--tag-id)"
+	if spec.IsKeyed(c) {
 		isTagged, remedy = cmp.Or(c.UniqueKey, c.DebounceKey) == fairnessKey, "use the fairness key as the unique or debounce key"
 	} else if sequence := c.Template.Sequence; sequence != nil {
 		isTagged, remedy = sequence.Key == fairnessKey, "use the fairness key as the sequence key"

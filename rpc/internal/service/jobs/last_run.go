@@ -3,18 +3,19 @@ package jobs
 import (
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/cron/schedule"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
-	"github.com/carillon-scheduler/carillon/schedule"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
-// describeLastRun converts the result of fsm.LastRun to its API form. It returns nil if the job has never run.
-func describeLastRun(cal *schedule.Calendar, view *fsm.JobView, last *storagev1.Execution, removed bool) *carillonv1.LastRun {
+// describeLastRun converts the result of query.LastRun to its API form. It returns nil if the job has never run.
+func describeLastRun(cal *schedule.Calendar, view *query.JobView, last *storagev1.Execution, removed bool) *carillonv1.LastRun {
 	switch {
 	case removed:
 		runs := view.Job.RemovedRuns
@@ -24,7 +25,7 @@ func describeLastRun(cal *schedule.Calendar, view *fsm.JobView, last *storagev1.
 	case last == nil:
 		return nil
 	}
-	e := convert.Execution(last, fsm.ExecutionID(last), false)
+	e := convert.Execution(last, keys.ExecutionID(last), false)
 	return &carillonv1.LastRun{
 		Time: e.NominalTime, Local: timetable.LocalOf(timetable.ZoneOf(cal, view.Job.Schedule), last.NominalMs), State: e.State, Verdict: verdictOfExecution(last),
 		ExecutionId: e.Id, StartTime: e.StartTime, FinishTime: e.FinishTime, Error: strings.Clone(e.Error),
@@ -39,7 +40,7 @@ type shownJob struct {
 }
 
 // showJob converts a job. It copies the strings of the last run, because they share memory with its whole row.
-func (s *Service) showJob(found query.Job) shownJob {
+func (s *Service) showJob(found reads.Job) shownJob {
 	job := jobOf(found.View)
 	job.Summary = found.Summary
 	job.StoppedBy, job.LastRun = found.StoppedBy, describeLastRun(s.Eval.Calendar, found.View, found.LastRun, found.LastRunRemoved)

@@ -6,8 +6,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/cron"
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
@@ -16,6 +15,7 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 func (s *Service) ListJobs(ctx context.Context, req *carillonv1.ListJobsRequest) (*carillonv1.ListJobsResponse, error) {
@@ -23,8 +23,8 @@ func (s *Service) ListJobs(ctx context.Context, req *carillonv1.ListJobsRequest)
 	if err != nil {
 		return nil, err
 	}
-	paging := query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale, WithSummary: req.WithSummary || req.Search != ""}
-	search := query.Search{Text: req.Search, MayMatch: guard.CallerOf(ctx).SearchPermit(filter.Where.Tenant)}
+	paging := reads.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale, WithSummary: req.WithSummary || req.Search != ""}
+	search := reads.Search{Text: req.Search, MayMatch: guard.CallerOf(ctx).SearchPermit(filter.Where.Tenant)}
 	if req.NewestFirst {
 		return s.listNewestJobs(ctx, filter, search, req.WithLastRun, paging)
 	}
@@ -32,9 +32,9 @@ func (s *Service) ListJobs(ctx context.Context, req *carillonv1.ListJobsRequest)
 }
 
 func (s *Service) listJobs(
-	ctx context.Context, filter fsm.JobQuery, search query.Search, withLastRun bool, paging query.Paging,
+	ctx context.Context, filter query.JobQuery, search reads.Search, withLastRun bool, paging reads.Paging,
 ) (*carillonv1.ListJobsResponse, error) {
-	jobs, next, err := query.ListJobs(ctx, s.Shards, filter, search, withLastRun, paging, s.showJob)
+	jobs, next, err := reads.ListJobs(ctx, s.Shards, filter, search, withLastRun, paging, s.showJob)
 	if err != nil {
 		return nil, err
 	}
@@ -46,9 +46,9 @@ func (s *Service) listJobs(
 }
 
 func (s *Service) listNewestJobs(
-	ctx context.Context, filter fsm.JobQuery, search query.Search, withLastRun bool, paging query.Paging,
+	ctx context.Context, filter query.JobQuery, search reads.Search, withLastRun bool, paging reads.Paging,
 ) (*carillonv1.ListJobsResponse, error) {
-	page, next, err := query.ListNewestJobs(ctx, s.Shards, filter, search, withLastRun, paging)
+	page, next, err := reads.ListNewestJobs(ctx, s.Shards, filter, search, withLastRun, paging)
 	if err != nil {
 		return nil, err
 	}
@@ -63,10 +63,10 @@ func (s *Service) listNewestJobs(
 }
 
 // jobQuery validates and translates the filters of a list of jobs.
-func (s *Service) jobQuery(req *carillonv1.ListJobsRequest) (fsm.JobQuery, int, error) {
+func (s *Service) jobQuery(req *carillonv1.ListJobsRequest) (query.JobQuery, int, error) {
 	var v validate.Violations
 	limit := v.PageSize(req.PageSize)
-	filter := fsm.JobQuery{Where: v.Selection(req, s.Clock.NowMS()), Recurring: req.Recurring}
+	filter := query.JobQuery{Where: v.Selection(req, s.Clock.NowMS()), Recurring: req.Recurring}
 	v.Text("search", req.Search, limits.MaxSearchBytes)
 	v.NewestFirst(req.NewestFirst, req.Stale || req.MaxStaleness != nil)
 	switch req.State {
@@ -101,8 +101,8 @@ func (s *Service) GetJobHistory(
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	paging := query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale}
-	page, next, err := query.ListHistory(ctx, s.Shards, ref.Key(), where, req.NewestFirst, paging)
+	paging := reads.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale}
+	page, next, err := reads.ListHistory(ctx, s.Shards, ref.Key(), where, req.NewestFirst, paging)
 	if err != nil {
 		return nil, err
 	}

@@ -8,10 +8,10 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/cron"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // ResolveLocalRange sets from and to by interpreting fromLocal and toLocal in the job's time zone. A missing job is not an
@@ -32,7 +32,7 @@ func (s *Service) ResolveLocalRange(
 	if err != nil {
 		return err
 	}
-	view, err := query.FindJob(ctx, s.Shards, ref.Key(), stale)
+	view, err := reads.FindJob(ctx, s.Shards, ref.Key(), stale)
 	if err != nil {
 		return err
 	}

@@ -4,15 +4,16 @@ import (
 	"context"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/cron/schedule"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
-	"github.com/carillon-scheduler/carillon/schedule"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 func (s *Service) ListOccurrences(
@@ -28,7 +29,7 @@ func (s *Service) ListOccurrences(
 		return nil, err
 	}
 	now := s.Clock.NowMS()
-	q := fsm.OccurrenceQuery{
+	q := query.OccurrenceQuery{
 		Tenant: ref.Tenant, JobID: ref.ID, FromMS: v.Instant("from", req.From, now), ToMS: v.Instant("to", req.To, now),
 		AllKinds: req.AllKinds, NowMS: now, NewestFirst: req.NewestFirst,
 	}
@@ -38,19 +39,19 @@ func (s *Service) ListOccurrences(
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	page, next, err := query.ListOccurrences(ctx, s.Shards, q, query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale})
+	page, next, err := reads.ListOccurrences(ctx, s.Shards, q, reads.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale})
 	if err != nil {
 		return nil, err
 	}
 	for i := range page.List {
 		if e := page.List[i].Execution; e != nil {
-			guard.CallerOf(ctx).NoteQueue(fsm.ExecutionID(e), page.List[i].Queue)
+			guard.CallerOf(ctx).NoteQueue(keys.ExecutionID(e), page.List[i].Queue)
 		}
 	}
 	return occurrencesOf(s.Eval.Calendar, &q, page, next), nil
 }
 
-func occurrencesOf(cal *schedule.Calendar, q *fsm.OccurrenceQuery, page *fsm.Occurrences, next string) *carillonv1.ListOccurrencesResponse {
+func occurrencesOf(cal *schedule.Calendar, q *query.OccurrenceQuery, page *query.Occurrences, next string) *carillonv1.ListOccurrencesResponse {
 	out := &carillonv1.ListOccurrencesResponse{NextPageToken: next}
 	zone := timetable.ZoneOf(cal, page.Job.Schedule)
 	for i := range page.List {
@@ -70,7 +71,7 @@ func occurrencesOf(cal *schedule.Calendar, q *fsm.OccurrenceQuery, page *fsm.Occ
 	return out
 }
 
-func occurrenceOf(o *fsm.Occurrence) *carillonv1.Occurrence {
+func occurrenceOf(o *query.Occurrence) *carillonv1.Occurrence {
 	out := &carillonv1.Occurrence{
 		Time: convert.Time(o.FromMS), Count: o.Count, RecordTime: convert.OptionalTime(o.RecordedMS),
 		Kind: carillonv1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
@@ -82,7 +83,7 @@ func occurrenceOf(o *fsm.Occurrence) *carillonv1.Occurrence {
 		out.Verdict, out.Why = verdictOfReason(o.Why)
 		return out
 	}
-	e := convert.Execution(o.Execution, fsm.ExecutionID(o.Execution), false)
+	e := convert.Execution(o.Execution, keys.ExecutionID(o.Execution), false)
 	out.Verdict = verdictOfExecution(o.Execution)
 	switch {
 	case o.Execution.Restored:
@@ -101,11 +102,11 @@ func occurrenceOf(o *fsm.Occurrence) *carillonv1.Occurrence {
 // verdictOfReason returns the verdict for an occurrence that has no execution, and the reason to show with it.
 func verdictOfReason(why string) (carillonv1.Verdict, string) {
 	switch why {
-	case fsm.WhyWaiting:
+	case query.WhyWaiting:
 		return carillonv1.Verdict_VERDICT_WAITING, ""
-	case fsm.WhyPaused:
+	case query.WhyPaused:
 		return carillonv1.Verdict_VERDICT_WAITING, why
-	case fsm.WhyQueued:
+	case query.WhyQueued:
 		return carillonv1.Verdict_VERDICT_QUEUED, ""
 	case "coalesced":
 		return carillonv1.Verdict_VERDICT_COALESCED, ""

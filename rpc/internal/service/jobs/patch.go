@@ -6,14 +6,15 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // patch validates and translates what an update changes. Only the named fields are set, so that the hash is over them.
@@ -117,7 +118,7 @@ func (s *Service) withPayload(ctx context.Context, update *storagev1.UpdateJob, 
 	var err error
 	for range propose.MaxTries {
 		try := whole.CloneVT()
-		view, viewErr := query.FindJob(ctx, s.Shards, fsm.JobRef{Tenant: update.Tenant, JobID: update.JobId}, false)
+		view, viewErr := reads.FindJob(ctx, s.Shards, keys.JobRef{Tenant: update.Tenant, JobID: update.JobId}, false)
 		if viewErr != nil {
 			return viewErr
 		}
@@ -132,7 +133,7 @@ func (s *Service) withPayload(ctx context.Context, update *storagev1.UpdateJob, 
 				try.ExpectedVersion = view.Job.Version
 			}
 		}
-		if err = send(try); update.ExpectedVersion != 0 || !propose.RefusedWith(err, fsm.Aborted) {
+		if err = send(try); update.ExpectedVersion != 0 || !propose.RefusedWith(err, result.Aborted) {
 			return err
 		}
 	}

@@ -8,15 +8,16 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/cron"
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
-	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 const (
@@ -43,7 +44,7 @@ func (s *Service) updateNested(ctx context.Context, u jobUpdate) (job *carillonv
 	}
 	defer unlock()
 	for range propose.MaxTries {
-		if job, err = s.tryNested(ctx, u); u.expectedVersion != 0 || !propose.RefusedWith(err, fsm.Aborted) {
+		if job, err = s.tryNested(ctx, u); u.expectedVersion != 0 || !propose.RefusedWith(err, result.Aborted) {
 			return job, err
 		}
 	}
@@ -72,8 +73,8 @@ func (s *Service) lockForMerge(ctx context.Context, ref validate.JobRef) (unlock
 
 func (s *Service) tryNested(ctx context.Context, u jobUpdate) (*carillonv1.Job, error) {
 	var recorded *storagev1.Job
-	stored, err := query.OfJob(ctx, s.Shards, u.ref.Key(), false, func(r fsm.Reader) (*carillonv1.Job, error) {
-		recorded = fsm.RecordedUpdate(r, u.ref.Tenant, u.ref.ID, recordKeyOf("update", u.key), u.hash)
+	stored, err := reads.OfJob(ctx, s.Shards, u.ref.Key(), false, func(r rows.Reader) (*carillonv1.Job, error) {
+		recorded = query.RecordedUpdate(r, u.ref.Tenant, u.ref.ID, recordKeyOf("update", u.key), u.hash)
 		return readLiveJob(r, u.ref), nil
 	})
 	switch {
@@ -81,12 +82,12 @@ func (s *Service) tryNested(ctx context.Context, u jobUpdate) (*carillonv1.Job, 
 		return nil, err
 	case recorded != nil:
 		// The job may have changed so much since the first try that the request could not be merged again.
-		return jobOfResult(s.Eval.Calendar, u.ref, &fsm.Result{Job: recorded}), nil
+		return jobOfResult(s.Eval.Calendar, u.ref, &result.Result{Job: recorded}), nil
 	case stored == nil:
 		return nil, apierror.NotFound("no job %q in tenant %q", u.ref.ID, u.ref.Tenant)
 	case u.expectedVersion != 0 && u.expectedVersion != stored.Version:
-		return nil, &shard.Refused{Refusal: &fsm.Refusal{
-			Code: fsm.Aborted, Message: fmt.Sprintf("the job is at version %d", stored.Version), Version: stored.Version,
+		return nil, &shard.Refused{Refusal: &result.Refusal{
+			Code: result.Aborted, Message: fmt.Sprintf("the job is at version %d", stored.Version), Version: stored.Version,
 		}}
 	}
 	u.patch, u.expectedVersion = u.merge(stored), stored.Version
@@ -94,8 +95,8 @@ func (s *Service) tryNested(ctx context.Context, u jobUpdate) (*carillonv1.Job, 
 }
 
 // readLiveJob returns a job without its payload, or nil if it is missing or deleted.
-func readLiveJob(r fsm.Reader, ref validate.JobRef) *carillonv1.Job {
-	view, ok := fsm.GetJob(r, ref.Tenant, ref.ID)
+func readLiveJob(r rows.Reader, ref validate.JobRef) *carillonv1.Job {
+	view, ok := query.GetJob(r, ref.Tenant, ref.ID)
 	if !ok || view.State == storagev1.JobState_JOB_STATE_DELETED {
 		return nil
 	}
@@ -149,7 +150,7 @@ func (u *jobUpdate) hashOfRequest() ([]byte, error) {
 	for _, path := range u.Paths {
 		mask = append(mask, path.String())
 	}
-	return ident.HashOf("nested-update", &storagev1.UpdateJob{
+	return propose.HashOf("nested-update", &storagev1.UpdateJob{
 		Tenant: u.ref.Tenant, JobId: u.ref.ID, Fields: mask, Template: &storagev1.Template{Payload: values},
 	}), nil
 }

@@ -7,22 +7,23 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
-	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 func (s *Service) PutJob(ctx context.Context, req *carillonv1.PutJobRequest) (*carillonv1.PutJobResponse, error) {
 	res, err := s.put(ctx, req)
-	if req.IdempotencyKey != "" && propose.RefusedWith(err, fsm.AlreadyExists) {
+	if req.IdempotencyKey != "" && propose.RefusedWith(err, result.AlreadyExists) {
 		if former, ok := withFormerEnd(req); ok {
 			return s.put(ctx, former) // the key has a record, so this gets the recorded result or the same conflict
 		}
@@ -53,36 +54,36 @@ func (s *Service) put(ctx context.Context, req *carillonv1.PutJobRequest) (*cari
 	done := s.takeQuota(ctx, put.Job, quotaTimeout)
 	cmd := call.NewCommand(ctx)
 	cmd.PutJob = put
-	result, err := s.Shards.Propose(ctx, s.Shards.ShardOf(ref.Tenant, ref.ID), cmd)
-	done(mayHaveCreated(fsm.Item{Duplicate: result.Put != storagev1.PutOutcome_PUT_OUTCOME_CREATED}, err))
+	res, err := s.Shards.Propose(ctx, s.Shards.ShardOf(ref.Tenant, ref.ID), cmd)
+	done(mayHaveCreated(result.Item{Duplicate: res.Put != storagev1.PutOutcome_PUT_OUTCOME_CREATED}, err))
 	if refused := (*shard.Refused)(nil); errors.As(err, &refused) {
 		return nil, &shard.Refused{Refusal: apierror.WithJobPrefix(refused.Refusal)}
 	}
 	if err != nil {
 		return nil, err
 	}
-	job := jobOfResult(s.Eval.Calendar, ref, &result)
+	job := jobOfResult(s.Eval.Calendar, ref, &res)
 	// A one-shot job's row stays active when it fires. That the result has no template shows that it has fired.
-	if job.State == carillonv1.JobState_JOB_STATE_ACTIVE && result.Job.Template == nil {
+	if job.State == carillonv1.JobState_JOB_STATE_ACTIVE && res.Job.Template == nil {
 		job.State = carillonv1.JobState_JOB_STATE_EXHAUSTED
 	}
 	switch {
-	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_CREATED:
+	case res.Put == storagev1.PutOutcome_PUT_OUTCOME_CREATED:
 		s.warnIfKeyLimitInexact(ctx, put.Job)
-	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_CHANGED && !timetable.IsRecurring(job.Schedule):
+	case res.Put == storagev1.PutOutcome_PUT_OUTCOME_CHANGED && !timetable.IsRecurring(job.Schedule):
 		s.warnIfDead(ctx, ref, job)
-	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED && job.State == carillonv1.JobState_JOB_STATE_EXHAUSTED:
+	case res.Put == storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED && job.State == carillonv1.JobState_JOB_STATE_EXHAUSTED:
 		s.warnIfFinished(ctx, ref)
-	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_CHANGED && timetable.IsRecurring(job.Schedule) && job.Queue != oldQueue:
+	case res.Put == storagev1.PutOutcome_PUT_OUTCOME_CHANGED && timetable.IsRecurring(job.Schedule) && job.Queue != oldQueue:
 		s.warnOfLeftBehind(ctx, ref)
 	}
-	return &carillonv1.PutJobResponse{Job: job, Outcome: putOutcomes[result.Put]}, nil
+	return &carillonv1.PutJobResponse{Job: job, Outcome: putOutcomes[res.Put]}, nil
 }
 
 // checkMayRunNow refuses a put without a schedule if the job is scheduled for later. The schedule was then probably forgotten,
 // and running the job early cannot be undone.
 func (s *Service) checkMayRunNow(ctx context.Context, ref validate.JobRef) error {
-	j, err := query.LiveJobRow(ctx, s.Shards, ref.Key())
+	j, err := reads.LiveJobRow(ctx, s.Shards, ref.Key())
 	if err != nil || j == nil {
 		return err
 	}
@@ -100,12 +101,12 @@ func (s *Service) queueBeforePut(ctx context.Context, ref validate.JobRef, c *st
 	if c.Schedule.GetEvery() == nil && c.Schedule.GetCron() == nil {
 		return ""
 	}
-	return inspect(ctx, s.Shards, ref, true, func(r fsm.Reader) string { return fsm.ReadJob(r, ref.Tenant, ref.ID).GetTemplate().GetQueue() })
+	return inspect(ctx, s.Shards, ref, true, func(r rows.Reader) string { return rows.ReadJob(r, ref.Tenant, ref.ID).GetTemplate().GetQueue() })
 }
 
 // jobExists reports whether the job exists and is not deleted. It returns false if the read fails.
 func (s *Service) jobExists(ctx context.Context, ref validate.JobRef) bool {
-	j, err := query.LiveJobRow(ctx, s.Shards, ref.Key())
+	j, err := reads.LiveJobRow(ctx, s.Shards, ref.Key())
 	return err == nil && j != nil
 }
 
@@ -131,7 +132,7 @@ func (s *Service) putOf(ctx context.Context, req *carillonv1.PutJobRequest, now 
 	put := &storagev1.PutJob{Job: create, MustNotExist: req.MustNotExist}
 	former, safe := hashCreate(create, job.GetRetry())
 	create.Hash = former
-	put.Hash = ident.HashOf("put", put)
+	put.Hash = propose.HashOf("put", put)
 	create.OtherHash = safe
 	if err := s.checkUnlessAccepted(ctx, create, ifNew, now); err != nil {
 		return nil, err
@@ -147,7 +148,7 @@ func (s *Service) putOf(ctx context.Context, req *carillonv1.PutJobRequest, now 
 
 // planPut returns what a put would do, without changing anything.
 func (s *Service) planPut(ctx context.Context, ref validate.JobRef, put *storagev1.PutJob, nowMS int64) (*carillonv1.PutJobResponse, error) {
-	result, err := query.OfJob(ctx, s.Shards, ref.Key(), false, func(r fsm.Reader) (fsm.Result, error) { return fsm.PlanPut(r, put, nowMS), nil })
+	result, err := reads.OfJob(ctx, s.Shards, ref.Key(), false, func(r rows.Reader) (result.Result, error) { return query.PlanPut(r, put, nowMS), nil })
 	switch {
 	case err != nil:
 		return nil, err

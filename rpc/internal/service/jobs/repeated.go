@@ -5,15 +5,19 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/api/enddate"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
+	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
-	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // This file recognizes a request that was accepted under other limits, or by a release that read it differently, so that its retry gets
@@ -22,11 +26,11 @@ import (
 // wasAccepted reports whether the job was created or last put by a request with the hash of c. A deleted job counts only for the
 // same idempotency key, because any other request creates a new job.
 func (s *Service) wasAccepted(ctx context.Context, c *storagev1.CreateJob) (bool, error) {
-	view, err := query.FindJob(ctx, s.Shards, fsm.JobRef{Tenant: c.Tenant, JobID: c.JobId}, false)
+	view, err := reads.FindJob(ctx, s.Shards, keys.JobRef{Tenant: c.Tenant, JobID: c.JobId}, false)
 	if view.Job.GetState() == storagev1.JobState_JOB_STATE_DELETED && (c.KeyHash == 0 || c.KeyHash != view.Job.CreateKey) {
 		return false, err
 	}
-	return view.Job != nil && (fsm.IsHashOf(view.Job.CreateHash, c) || fsm.IsHashOf(view.Job.PutHash, c)), err
+	return view.Job != nil && (spec.IsHashOf(view.Job.CreateHash, c) || spec.IsHashOf(view.Job.PutHash, c)), err
 }
 
 // checkUnlessAccepted refuses a create or put that has violations or fires too often, unless it repeats one that was accepted. If the
@@ -52,7 +56,7 @@ func withFormerEnd[R interface {
 	proto.Message
 	GetJob() *carillonv1.JobSpec
 }](req R) (former R, ok bool) {
-	schedule := enddate.Former(req.GetJob().GetSchedule())
+	schedule := userinput.FormerEndDate(req.GetJob().GetSchedule())
 	if schedule == nil {
 		return former, false
 	}
@@ -65,15 +69,15 @@ func withFormerEnd[R interface {
 // versions replaced whole fields unless a mask named their parts, so they computed another hash.
 func (s *Service) formerResult(ctx context.Context, u jobUpdate) *carillonv1.Job {
 	hashes := s.formerHashes(ctx, u)
-	if schedule := enddate.Former(u.patch.Schedule); schedule != nil {
+	if schedule := userinput.FormerEndDate(u.patch.Schedule); schedule != nil {
 		u.patch = proto.CloneOf(u.patch)
 		u.patch.Schedule = schedule
 		hashes = append(hashes, s.formerHashes(ctx, u)...)
 	}
-	return inspect(ctx, s.Shards, u.ref, false, func(r fsm.Reader) *carillonv1.Job {
+	return inspect(ctx, s.Shards, u.ref, false, func(r rows.Reader) *carillonv1.Job {
 		for _, hash := range hashes {
-			if recorded := fsm.RecordedUpdate(r, u.ref.Tenant, u.ref.ID, recordKeyOf("update", u.key), hash); recorded != nil {
-				return jobOfResult(s.Eval.Calendar, u.ref, &fsm.Result{Job: recorded})
+			if recorded := query.RecordedUpdate(r, u.ref.Tenant, u.ref.ID, recordKeyOf("update", u.key), hash); recorded != nil {
+				return jobOfResult(s.Eval.Calendar, u.ref, &result.Result{Job: recorded})
 			}
 		}
 		return nil
@@ -99,5 +103,5 @@ func (s *Service) formerHashes(ctx context.Context, u jobUpdate) (hashes [][]byt
 	if whole.Schedule != nil {
 		timetable.SetOffset(whole.Schedule, u.ref.ID)
 	}
-	return append(hashes, ident.HashUpdate(whole))
+	return append(hashes, propose.HashUpdate(whole))
 }

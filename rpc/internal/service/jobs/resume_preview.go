@@ -5,10 +5,10 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 func (s *Service) PreviewResume(
@@ -25,7 +25,7 @@ func (s *Service) PreviewResume(
 		return nil, err
 	}
 	defer done()
-	preview, err := query.PreviewResume(ctx, s.Shards, s.Eval.Calendar, ref.Key(), req.Stale, rule, s.Clock.NowMS())
+	preview, err := reads.PreviewResume(ctx, s.Shards, s.Eval.Calendar, ref.Key(), req.Stale, rule, s.Clock.NowMS())
 	if err != nil {
 		return nil, err
 	}

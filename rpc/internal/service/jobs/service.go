@@ -4,9 +4,9 @@ package jobs
 import (
 	"sync"
 
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
+	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
 // Service has a method for each call. It is safe for concurrent use.

@@ -6,20 +6,24 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	"github.com/carillon-scheduler/carillon/internal/api/jobheader"
 	"github.com/carillon-scheduler/carillon/internal/api/joboption"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // parseSteps validates a workflow's steps and returns their stored form.
 func (s *Service) parseSteps(v *validate.Violations, steps []*carillonv1.Step) (stored []*storagev1.Step) {
 	faults := len(v.List)
-	for i, step := range steps[:min(len(steps), fsm.MaxSteps+1)] { // one too many is enough to be refused
+	for i, step := range steps[:min(len(steps), bound.MaxSteps+1)] { // one too many is enough to be refused
 		var own validate.Violations
 		stored = append(stored, s.parseStep(&own, step))
 		for _, fault := range own.List {
@@ -27,7 +31,7 @@ func (s *Service) parseSteps(v *validate.Violations, steps []*carillonv1.Step) (
 		}
 		v.Warnings = append(v.Warnings, own.Warnings...)
 	}
-	if r := fsm.ValidSteps(stored); r != nil && len(v.List) == faults {
+	if r := spec.ValidSteps(stored); r != nil && len(v.List) == faults {
 		v.Add("job."+r.Field, "is invalid: %s", r.Message)
 	}
 	return stored
@@ -84,14 +88,14 @@ func checkWorkflow(v *validate.Violations, t *storagev1.Template) {
 func (s *Service) checkUpdatedWorkflow(ctx context.Context, u *storagev1.UpdateJob, key string) error {
 	t := u.Template
 	if !slices.Contains(u.Fields, "steps") && t.RunTimeoutMs == 0 && !slices.ContainsFunc(t.Headers, isStepHeader) &&
-		len(t.Payload)+fsm.MaxWorkflowBytes <= limits.LargestMaxPayloadBytes {
+		len(t.Payload)+bound.MaxWorkflowBytes <= limits.LargestMaxPayloadBytes {
 		return nil
 	}
-	merged, err := query.OfJob(ctx, s.Shards, fsm.JobRef{Tenant: u.Tenant, JobID: u.JobId}, false, func(r fsm.Reader) (*storagev1.Template, error) {
-		if fsm.RecordedUpdate(r, u.Tenant, u.JobId, recordKeyOf("update", key), u.Hash) != nil {
+	merged, err := reads.OfJob(ctx, s.Shards, keys.JobRef{Tenant: u.Tenant, JobID: u.JobId}, false, func(r rows.Reader) (*storagev1.Template, error) {
+		if query.RecordedUpdate(r, u.Tenant, u.JobId, recordKeyOf("update", key), u.Hash) != nil {
 			return nil, nil // a retry gets its original result, whatever the job has become
 		}
-		view, _ := fsm.GetJob(r, u.Tenant, u.JobId)
+		view, _ := query.GetJob(r, u.Tenant, u.JobId)
 		old := view.Job.GetTemplate()
 		if old == nil {
 			return nil, nil // the update reports that the job is missing or has started

@@ -3,9 +3,9 @@ package queues
 import (
 	"context"
 
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // GetQueueDemand implements ScalingService.
@@ -14,7 +14,7 @@ func (s *Service) GetQueueDemand(ctx context.Context, req *carillonv1.GetQueueDe
 	if v.Name("name", req.Name); len(v.List) > 0 {
 		return nil, v.Err()
 	}
-	counted, err := query.CountDemand(ctx, s.Shards, req.Name, s.Clock.NowMS())
+	counted, err := reads.CountDemand(ctx, s.Shards, req.Name, s.Clock.NowMS())
 	if err != nil {
 		return nil, err
 	}

@@ -9,13 +9,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/api/joboption"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/server/roster"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
@@ -25,6 +21,9 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/settings"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/backend"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // Service has a method for each call. It is safe for concurrent use.
@@ -32,10 +31,10 @@ type Service struct {
 	Store  backend.QueueStore
 	Shards shard.Source
 	Clock  backend.Clock
-	Claims *roster.ClaimsWaiting
+	Claims *backend.ClaimsWaiting
 	// Workers returns the workers of every node.
-	Workers func(context.Context) []roster.Report
-	counts  query.QueueCounter
+	Workers func(context.Context) []backend.RosterReport
+	counts  reads.QueueCounter
 }
 
 func (s *Service) CreateQueue(ctx context.Context, req *carillonv1.CreateQueueRequest) (*carillonv1.CreateQueueResponse, error) {
@@ -44,7 +43,7 @@ func (s *Service) CreateQueue(ctx context.Context, req *carillonv1.CreateQueueRe
 	if err := v.Finish(ctx); err != nil {
 		return nil, err
 	}
-	if query.LimitsKeysPerShard(wanted) {
+	if reads.LimitsKeysPerShard(wanted) {
 		s.warnOfKeyLimit(ctx)
 	}
 	created, err := s.Store.PutQueue(ctx, wanted, 0)
@@ -89,7 +88,7 @@ func (s *Service) GetQueue(ctx context.Context, req *carillonv1.GetQueueRequest)
 	}
 	queue := s.queueOf(settings)
 	if settings.Draining {
-		if queue.Backlog, err = query.DrainingBacklog(ctx, s.Shards, queue.Name, query.CountMode{Stale: req.Stale, Exact: req.CountAll}, s.Clock.NowMS()); err != nil {
+		if queue.Backlog, err = reads.DrainingBacklog(ctx, s.Shards, queue.Name, reads.CountMode{Stale: req.Stale, Exact: req.CountAll}, s.Clock.NowMS()); err != nil {
 			return nil, err
 		}
 		queue.Backlog.WaitingClaims = s.Claims.Of(queue.Name)
@@ -100,10 +99,10 @@ func (s *Service) GetQueue(ctx context.Context, req *carillonv1.GetQueueRequest)
 // getQueueWithCounts returns a queue that has settings, work or workers, with its backlog.
 func (s *Service) getQueueWithCounts(ctx context.Context, req *carillonv1.GetQueueRequest) (*carillonv1.GetQueueResponse, error) {
 	settings, settingsErr := s.Store.Queue(ctx, req.Name)
-	if settingsErr != nil && !propose.RefusedWith(settingsErr, fsm.NotFound) {
+	if settingsErr != nil && !propose.RefusedWith(settingsErr, result.NotFound) {
 		return nil, settingsErr
 	}
-	mode := query.CountMode{Stale: req.Stale, Exact: req.CountAll}
+	mode := reads.CountMode{Stale: req.Stale, Exact: req.CountAll}
 	counts, err := s.counts.Queue(ctx, s.Shards, req.Name, mode, s.Clock.NowMS())
 	queue := &carillonv1.Queue{Name: req.Name}
 	switch {
@@ -120,7 +119,7 @@ func (s *Service) getQueueWithCounts(ctx context.Context, req *carillonv1.GetQue
 	queue.Backlog = counts.Backlog(req.Name)
 	queue.Backlog.WaitingClaims = s.Claims.Of(req.Name)
 	if queue.Draining {
-		left, err := query.CountLeft(ctx, s.Shards, []string{req.Name}, mode, s.Clock.NowMS())
+		left, err := reads.CountLeft(ctx, s.Shards, []string{req.Name}, mode, s.Clock.NowMS())
 		if err != nil {
 			return nil, err
 		}
@@ -139,7 +138,7 @@ func (s *Service) ListQueues(ctx context.Context, req *carillonv1.ListQueuesRequ
 	if err != nil {
 		return nil, err
 	}
-	mode := query.CountMode{Stale: req.Stale, Exact: req.CountAll}
+	mode := reads.CountMode{Stale: req.Stale, Exact: req.CountAll}
 	caller := guard.CallerOf(ctx)
 	view, err := caller.ViewOfQueues(ctx, s.Shards, req.Stale, s.Clock.NowMS())
 	if err != nil {
@@ -157,7 +156,7 @@ func (s *Service) ListQueues(ctx context.Context, req *carillonv1.ListQueuesRequ
 			draining = append(draining, settings.Name)
 		}
 	}
-	left, err := query.CountLeft(ctx, s.Shards, draining, mode, s.Clock.NowMS())
+	left, err := reads.CountLeft(ctx, s.Shards, draining, mode, s.Clock.NowMS())
 	if err != nil {
 		return nil, err
 	}
@@ -200,10 +199,10 @@ func (s *Service) ListQueues(ctx context.Context, req *carillonv1.ListQueuesRequ
 }
 
 // countPage counts the executions for a page of ListQueues, unless the caller may see no backlog.
-func (s *Service) countPage(ctx context.Context, after string, limit int, mode query.CountMode) (*query.QueueCounts, error) {
+func (s *Service) countPage(ctx context.Context, after string, limit int, mode reads.CountMode) (*reads.QueueCounts, error) {
 	switch caller := guard.CallerOf(ctx); {
 	case !caller.MayRead(access.All, access.Any):
-		return &query.QueueCounts{}, nil
+		return &reads.QueueCounts{}, nil
 	case !caller.MayRead(access.All, access.All): // hidden queues must not end a small page
 		limit = limits.MaxPageSize
 	}
@@ -252,7 +251,7 @@ func (s *Service) UpdateQueue(ctx context.Context, req *carillonv1.UpdateQueueRe
 	}
 	if wanted.ExactKeyLimits && !wasExact {
 		s.warnOfEarlierJobs(ctx, req.Name)
-	} else if (setsKeyLimit || wasExact) && query.LimitsKeysPerShard(wanted) {
+	} else if (setsKeyLimit || wasExact) && reads.LimitsKeysPerShard(wanted) {
 		s.warnOfKeyLimit(ctx)
 	}
 	return &carillonv1.UpdateQueueResponse{Queue: s.queueOf(wanted), PendingShards: pending}, nil
@@ -342,7 +341,7 @@ func (s *Service) DeleteQueue(ctx context.Context, req *carillonv1.DeleteQueueRe
 	// The deletion is conditional on the version that was read, so that it cannot undo a concurrent pause.
 	checkActive := func(q *storagev1.QueueSettings) (*storagev1.QueueSettings, error) {
 		if pausedOfQueue(q).At(s.Clock.NowMS()).Paused {
-			return nil, &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.FailedPrecondition, Message: fmt.Sprintf(
+			return nil, &shard.Refused{Refusal: &result.Refusal{Code: result.FailedPrecondition, Message: fmt.Sprintf(
 				"queue %q is paused, and deleting its settings would start its work; resume it first (carillon queues resume)", q.Name)}}
 		}
 		return q, nil

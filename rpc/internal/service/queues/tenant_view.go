@@ -3,7 +3,7 @@ package queues
 import (
 	"context"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
@@ -18,7 +18,7 @@ func (s *Service) getQueueForTenants(ctx context.Context, req *carillonv1.GetQue
 		return nil, err
 	}
 	switch settings, err := s.Store.Queue(ctx, req.Name); {
-	case err != nil && !propose.RefusedWith(err, fsm.NotFound):
+	case err != nil && !propose.RefusedWith(err, result.NotFound):
 		return nil, err
 	case err == nil && view.Shows(req.Name):
 		return &carillonv1.GetQueueResponse{Queue: s.queueOf(settings)}, nil

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // unusedQueueTimeout is how long the search for a queue's work may delay a change to its settings.
@@ -32,7 +32,7 @@ func (s *Service) warnOfKeyLimit(ctx context.Context) {
 func (s *Service) warnIfUnused(ctx context.Context, name string) {
 	search, cancel := context.WithTimeout(ctx, unusedQueueTimeout)
 	defer cancel()
-	if _, err := s.Store.Queue(search, name); !propose.RefusedWith(err, fsm.NotFound) || s.Claims.Of(name) > 0 {
+	if _, err := s.Store.Queue(search, name); !propose.RefusedWith(err, result.NotFound) || s.Claims.Of(name) > 0 {
 		return
 	}
 	hasWork, isPartial, err := s.findWork(search, name)
@@ -59,11 +59,11 @@ func (s *Service) warnOfEarlierJobs(ctx context.Context, name string) {
 
 // findWork searches for a queue's pending jobs and executions. isPartial means that the search stopped early.
 func (s *Service) findWork(ctx context.Context, name string) (hasWork, isPartial bool, err error) {
-	counts, err := s.counts.Queue(ctx, s.Shards, name, query.CountMode{}, s.Clock.NowMS())
+	counts, err := s.counts.Queue(ctx, s.Shards, name, reads.CountMode{}, s.Clock.NowMS())
 	if err != nil || slices.Contains(counts.InUse(true), name) {
 		return err == nil, false, err
 	}
-	backlog, err := query.DrainingBacklog(ctx, s.Shards, name, query.CountMode{}, s.Clock.NowMS()) // unlike the counts, it is not cached
+	backlog, err := reads.DrainingBacklog(ctx, s.Shards, name, reads.CountMode{}, s.Clock.NowMS()) // unlike the counts, it is not cached
 	if err != nil {
 		return false, false, err
 	}

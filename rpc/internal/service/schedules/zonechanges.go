@@ -3,14 +3,14 @@ package schedules
 import (
 	"context"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/cron/schedule"
+	"github.com/carillon-scheduler/carillon/fsm/query"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
-	"github.com/carillon-scheduler/carillon/schedule"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 func (s *Service) ListZoneChanges(
@@ -29,7 +29,7 @@ func (s *Service) ListZoneChanges(
 	if tenant == "" && !req.AllTenants {
 		tenant = limits.DefaultName
 	}
-	jobs, next, err := query.ListZoneChanges(ctx, s.Shards, tenant, query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale})
+	jobs, next, err := reads.ListZoneChanges(ctx, s.Shards, tenant, reads.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale})
 	if err != nil {
 		return nil, err
 	}
@@ -40,7 +40,7 @@ func (s *Service) ListZoneChanges(
 	return res, nil
 }
 
-func zoneChangeOf(cal *schedule.Calendar, view *fsm.JobView, nowMS int64) *carillonv1.ZoneChange {
+func zoneChangeOf(cal *schedule.Calendar, view *query.JobView, nowMS int64) *carillonv1.ZoneChange {
 	z := view.Job.ZoneChange
 	t := timetable.Of(cal, view.Job.Schedule, nowMS)
 	fireTime := func(ms int64) *carillonv1.FireTime {

@@ -5,10 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/fsm/journals"
+	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
@@ -18,6 +17,9 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/eventlog"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // rereadInterval is how long a waiting call trusts that it would have been woken. Another node's report of a change can be lost.
@@ -51,7 +53,7 @@ func (s *Service) AwaitJournal(ctx context.Context, req *carillonv1.AwaitJournal
 	if err != nil {
 		return nil, err
 	}
-	page := query.FirstJournalPage(found.Finished)
+	page := reads.FirstJournalPage(found.Finished)
 	if len(page) < len(found.Finished) {
 		found.Status.LastOrder = page[len(page)-1].FinishOrder
 	}
@@ -59,14 +61,14 @@ func (s *Service) AwaitJournal(ctx context.Context, req *carillonv1.AwaitJournal
 }
 
 // await returns the state of the entries as soon as it has an outcome for the worker, or when the wait is over.
-func (a *awaiter) await(ctx context.Context, wait time.Duration) (fsm.AwaitedEntries, error) {
+func (a *awaiter) await(ctx context.Context, wait time.Duration) (journals.Awaited, error) {
 	if wait == 0 {
 		return a.check(ctx, false)
 	}
 	end := time.Now().Add(wait)
-	changed, stop, err := a.service.Journals.Watch(fsm.JournalWatchIDs(a.holder.id))
+	changed, stop, err := a.service.Journals.Watch(query.JournalWatchIDs(a.holder.id))
 	if err != nil {
-		return fsm.AwaitedEntries{}, err
+		return journals.Awaited{}, err
 	}
 	defer stop()
 	for expectsEnd := false; ; {
@@ -115,13 +117,13 @@ func (a *awaiter) pause(ctx context.Context, changed <-chan struct{}, deadlineMS
 
 func (a *awaiter) nowMS() int64 { return a.service.Clock.NowMS() - a.leaderLagMS }
 
-func (a *awaiter) read(ctx context.Context, stale bool) (fsm.AwaitedEntries, error) {
-	return query.AwaitedEntries(ctx, a.service.Shards, a.holder.id, a.holder.fencing, a.names, a.nowMS(), stale)
+func (a *awaiter) read(ctx context.Context, stale bool) (journals.Awaited, error) {
+	return reads.AwaitedEntries(ctx, a.service.Shards, a.holder.id, a.holder.fencing, a.names, a.nowMS(), stale)
 }
 
 // check finishes the sleeps and waits that have ended, and returns the current state of the entries. If one is expected to have ended,
 // it tries a stale read first, which saves a round trip to the other replicas.
-func (a *awaiter) check(ctx context.Context, expectsEnd bool) (fsm.AwaitedEntries, error) {
+func (a *awaiter) check(ctx context.Context, expectsEnd bool) (journals.Awaited, error) {
 	found, err := a.read(ctx, expectsEnd)
 	if expectsEnd && (err != nil || found.Finish == nil) {
 		found, err = a.read(ctx, false)
@@ -130,11 +132,11 @@ func (a *awaiter) check(ctx context.Context, expectsEnd bool) (fsm.AwaitedEntrie
 		before := found
 		found, err = a.finish(ctx, found.Finish)
 		switch {
-		case propose.RefusedWith(err, fsm.Moved) && tries < propose.MaxTries: // other commands have used up the log entry's budget
+		case propose.RefusedWith(err, result.Moved) && tries < propose.MaxTries: // other commands have used up the log entry's budget
 			found, err = before, nil
-		case propose.RefusedWith(err, fsm.InvalidArgument) && len(before.Finished) > 0: // the next call fails
+		case propose.RefusedWith(err, result.InvalidArgument) && len(before.Finished) > 0: // the next call fails
 			return a.read(ctx, false)
-		case err == nil && len(query.FirstJournalPage(found.Finished)) < len(found.Finished):
+		case err == nil && len(reads.FirstJournalPage(found.Finished)) < len(found.Finished):
 			return found, nil
 		case err == nil && found.Finish != nil && len(found.Finished) == len(before.Finished):
 			found.DeadlineMS = a.nowMS() + 1 // the leader's clock has almost reached the deadline
@@ -145,7 +147,7 @@ func (a *awaiter) check(ctx context.Context, expectsEnd bool) (fsm.AwaitedEntrie
 }
 
 // finish proposes w, and returns the state of the entries after it.
-func (a *awaiter) finish(ctx context.Context, w *storagev1.JournalWrite) (fsm.AwaitedEntries, error) {
+func (a *awaiter) finish(ctx context.Context, w *storagev1.JournalWrite) (journals.Awaited, error) {
 	w = w.CloneVT() // the log owns the command
 	w.ExecutionId, w.Fencing = a.req.Id, a.holder.fencing
 	cmd := call.NewCommand(ctx)
@@ -153,10 +155,10 @@ func (a *awaiter) finish(ctx context.Context, w *storagev1.JournalWrite) (fsm.Aw
 	proposedMS := a.service.Clock.NowMS()
 	items, err := a.service.Shards.ProposeItems(ctx, a.holder.shard, cmd, 1)
 	if err != nil {
-		return fsm.AwaitedEntries{}, err
+		return journals.Awaited{}, err
 	}
 	if r := items[0].Refusal; r != nil {
-		return fsm.AwaitedEntries{}, &shard.Refused{Refusal: r}
+		return journals.Awaited{}, &shard.Refused{Refusal: r}
 	}
 	status := items[0].Journal
 	a.leaderLagMS = max(proposedMS-status.GetTimeMs(), 0)

@@ -5,10 +5,9 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/base/truncate"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
@@ -17,12 +16,14 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // completion tracks one item of a Complete request from validation to its result.
 type completion struct {
 	cmd   *storagev1.Completion
-	id    fsm.Identity
+	id    keys.Identity
 	shard uint32
 	// tooLarge is the error for an oversized result. The attempt is still recorded, as failed, so that the execution does
 	// not stay leased until the lease expires.
@@ -225,14 +226,14 @@ func (s *Service) proposeOnce(ctx context.Context, pending []*completion) (moved
 		}
 		cmd.Completions = &storagev1.Completions{Items: items}
 		return cmd
-	}, func(i int, item fsm.Item, err error) {
+	}, func(i int, item result.Item, err error) {
 		if err == nil && item.Refusal != nil {
 			err = &shard.Refused{Refusal: item.Refusal}
 		}
 		pending[i].state, pending[i].err = item.State, err
 	})
 	for _, c := range pending {
-		if c.err != nil && propose.RefusedWith(c.err, fsm.Moved) {
+		if c.err != nil && propose.RefusedWith(c.err, result.Moved) {
 			moved = append(moved, c)
 		}
 	}
@@ -242,11 +243,11 @@ func (s *Service) proposeOnce(ctx context.Context, pending []*completion) (moved
 // addHints looks up the executions and returns the completions that can be proposed again. An execution that is not found
 // never existed or was removed by retention.
 func (s *Service) addHints(ctx context.Context, moved []*completion) (again []*completion) {
-	ids, hints := make([]fsm.Identity, len(moved)), make([][]byte, len(moved))
+	ids, hints := make([]keys.Identity, len(moved)), make([][]byte, len(moved))
 	for i, c := range moved {
 		ids[i] = c.id
 	}
-	failed, _ := query.FindExecutions(ctx, s.Shards, ids, func(i int, e *storagev1.Execution, key []byte) {
+	failed, _ := reads.FindExecutions(ctx, s.Shards, ids, func(i int, e *storagev1.Execution, key []byte) {
 		if e != nil {
 			hints[i] = append([]byte{}, key...)
 		}

@@ -8,10 +8,10 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
@@ -21,11 +21,13 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // ChildPreparer translates the jobs that handlers start; see jobs.Service.
 type ChildPreparer interface {
-	PrepareChild(ctx context.Context, parent fsm.Identity, spec *carillonv1.JobSpec) (*storagev1.CreateJob, func(fsm.Item, error), error)
+	PrepareChild(ctx context.Context, parent keys.Identity, spec *carillonv1.JobSpec) (*storagev1.CreateJob, func(result.Item, error), error)
 }
 
 var errResponseFull = &shard.Unavailable{
@@ -41,7 +43,7 @@ type journalWrite struct {
 	shard  uint32
 	result *carillonv1.RecordJournalResult
 	// releaseQuota is set for a child.
-	releaseQuota func(fsm.Item, error)
+	releaseQuota func(result.Item, error)
 }
 
 // LoadJournal implements JournalService.
@@ -51,7 +53,7 @@ func (s *Service) LoadJournal(ctx context.Context, req *carillonv1.LoadJournalRe
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	page, next, err := query.LoadJournal(ctx, s.Shards, h.id, h.fencing, query.Paging{Token: req.PageToken, Limit: math.MaxInt})
+	page, next, err := reads.LoadJournal(ctx, s.Shards, h.id, h.fencing, reads.Paging{Token: req.PageToken, Limit: math.MaxInt})
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +99,7 @@ func (s *Service) RecordJournal(ctx context.Context, req *carillonv1.RecordJourn
 			w.cmd.Child, w.releaseQuota, err = s.Children.PrepareChild(ctx, h.id, child)
 		}
 		if len(item.GetFailure().GetDetails()) > 0 && err == nil {
-			err = s.Level.RequireLevel(ctx, fsm.SafeDefaultsLevel, "recording the caught error of a step without a policy")
+			err = s.Level.RequireLevel(ctx, bound.SafeDefaultsLevel, "recording the caught error of a step without a policy")
 		}
 		if err != nil {
 			results[i].Error = apierror.Item(err)
@@ -134,12 +136,12 @@ func parseWrite(v *validate.Violations, item *carillonv1.RecordJournalItem, fenc
 	case wait != nil:
 		w.Kind, w.Signals, w.Children = storagev1.JournalKind_JOURNAL_KIND_WAIT, wait.Signals, wait.Children
 		w.DelayMs, w.HasDelay = v.Duration("wait.timeout", wait.Timeout, 0, 0, limits.Horizon), wait.Timeout != nil
-		if n := len(w.Signals) + len(w.Children); n < 1 || n > fsm.MaxWaitSources {
-			v.Add("wait", "has %d signals and children; 1 to %d are allowed", n, fsm.MaxWaitSources)
+		if n := len(w.Signals) + len(w.Children); n < 1 || n > bound.MaxWaitSources {
+			v.Add("wait", "has %d signals and children; 1 to %d are allowed", n, bound.MaxWaitSources)
 			break
 		}
-		v.JournalNames("wait.signals", w.Signals, fsm.MaxWaitSources)
-		v.JournalNames("wait.children", w.Children, fsm.MaxWaitSources)
+		v.JournalNames("wait.signals", w.Signals, bound.MaxWaitSources)
+		v.JournalNames("wait.children", w.Children, bound.MaxWaitSources)
 	case item.GetChild() != nil:
 		w.Kind = storagev1.JournalKind_JOURNAL_KIND_CHILD
 	default:
@@ -165,11 +167,11 @@ func (s *Service) proposeWrites(ctx context.Context, writes []journalWrite) {
 		w := writes[i].cmd
 		least := max(1, len(w.Signals)+len(w.Children)) * propose.RowBytes
 		if w.Child != nil {
-			least = fsm.LeastJobBytes
+			least = bound.LeastJobBytes
 		}
 		return propose.ChunkKey{Shard: writes[i].shard}, max(w.SizeVT(), least), true
 	})
-	space := query.MaxJournalPageBytes // a small item can return a large stored value
+	space := reads.MaxJournalPageBytes // a small item can return a large stored value
 	s.Shards.ProposeChunks(ctx, parts, func(c *propose.Chunk) *storagev1.Command {
 		cmd := call.NewCommand(ctx)
 		cmd.JournalWrites = &storagev1.JournalWrites{Items: make([]*storagev1.JournalWrite, len(c.Items))}
@@ -177,7 +179,7 @@ func (s *Service) proposeWrites(ctx context.Context, writes []journalWrite) {
 			cmd.JournalWrites.Items[k] = writes[i].cmd
 		}
 		return cmd
-	}, func(i int, item fsm.Item, err error) {
+	}, func(i int, item result.Item, err error) {
 		w := &writes[i]
 		if w.releaseQuota != nil {
 			w.releaseQuota(item, err)

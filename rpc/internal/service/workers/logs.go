@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/internal/api/attemptlog"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -83,10 +83,10 @@ func (r *logReader) clean(line *carillonv1.LogLine) attemptlog.Line {
 	return clean
 }
 
-// chunkSize returns what a report of the given size counts towards its chunk, which holds only fsm.MaxLogBatch with lines.
+// chunkSize returns what a report of the given size counts towards its chunk, which holds only bound.MaxLogBatch with lines.
 func chunkSize(size int, lines []*storagev1.LogLine) int {
 	if len(lines) == 0 {
 		return size
 	}
-	return max(size, propose.MaxChunkBytes/fsm.MaxLogBatch)
+	return max(size, propose.MaxChunkBytes/bound.MaxLogBatch)
 }

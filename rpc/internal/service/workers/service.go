@@ -16,22 +16,24 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	"github.com/carillon-scheduler/carillon/internal/api/joboption"
-	"github.com/carillon-scheduler/carillon/internal/api/leaderhint"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/server/journalwatch"
-	"github.com/carillon-scheduler/carillon/internal/server/roster"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	"github.com/carillon-scheduler/carillon/internal/api/routing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
-	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+	"github.com/carillon-scheduler/carillon/shard/backend"
+	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
 // Service has a method for each call. It is safe for concurrent use.
@@ -40,15 +42,15 @@ type Service struct {
 	Poller backend.Poller
 	Clock  backend.Clock
 	// Claims is updated here and read by queues.Service.
-	Claims *roster.ClaimsWaiting
+	Claims *backend.ClaimsWaiting
 	// Roster is updated here and read by activity.Service.
-	Roster   *roster.Table
+	Roster   *backend.Roster
 	Logs     LogIntake
 	Level    *propose.LevelGate
 	Children ChildPreparer
 	Log      *slog.Logger
 	// Journals wakes the calls of AwaitJournal. Stopping, which may be nil, is closed when the node begins to shut down.
-	Journals *journalwatch.Watcher
+	Journals *backend.JournalWatcher
 	Stopping <-chan struct{}
 }
 
@@ -87,7 +89,7 @@ func (s *Service) Claim(ctx context.Context, req *carillonv1.ClaimRequest) (*car
 func (s *Service) deliver(ctx context.Context, c *claim) (*carillonv1.ClaimResponse, error) {
 	caller, res := guard.CallerOf(ctx), &carillonv1.ClaimResponse{ClaimId: c.id}
 	poll, granted, err := &c.poll, c.granted, c.err
-	leaderhint.WriteHome(call.From(ctx).Header, c.home)
+	routing.WriteHome(call.From(ctx).Header, c.home)
 	if errors.Is(err, backend.ErrHeartbeatNow) {
 		res.HeartbeatNow = true
 		return res, nil
@@ -108,11 +110,11 @@ func (s *Service) deliver(ctx context.Context, c *claim) (*carillonv1.ClaimRespo
 		s.Poller.Release(granted[fit:])
 		granted = granted[:fit]
 	}
-	level := uint32(fsm.BaseLevel)
-	if len(granted) > 0 && s.Level.KnownToHave(ctx, fsm.MaxLevel) {
-		level = fsm.MaxLevel
+	level := uint32(bound.BaseLevel)
+	if len(granted) > 0 && s.Level.KnownToHave(ctx, bound.MaxLevel) {
+		level = bound.MaxLevel
 	}
-	payloads, err := query.Payloads(ctx, s.Shards, granted)
+	payloads, err := reads.Payloads(ctx, s.Shards, granted)
 	if err == nil {
 		err = ctx.Err() // the caller may have left during the read
 	}
@@ -159,18 +161,18 @@ func (s *Service) waited(c *claim) *durationpb.Duration {
 // repeatable omits the leases that may start only once. A response that seems undelivered may still reach a worker that has closed only
 // its side of the connection, so those are left to a retry of the claim.
 func repeatable(leases []*storagev1.Execution) []*storagev1.Execution {
-	return slices.DeleteFunc(slices.Clone(leases), fsm.StartsOnce)
+	return slices.DeleteFunc(slices.Clone(leases), spec.StartsOnce)
 }
 
 // dropWithoutPayload disposes of a lease whose payload is gone. If its job has just been deleted, releasing it cancels it. Any
 // other execution would be claimed again at once, so its lease is left to expire, which counts as an attempt.
 func (s *Service) dropWithoutPayload(ctx context.Context, e *storagev1.Execution) {
-	view, err := query.FindJob(ctx, s.Shards, fsm.JobRef{Tenant: e.Tenant, JobID: e.JobId}, false)
+	view, err := reads.FindJob(ctx, s.Shards, keys.JobRef{Tenant: e.Tenant, JobID: e.JobId}, false)
 	if err == nil && (view.Job.GetIncarnation() > e.Incarnation || view.State == storagev1.JobState_JOB_STATE_DELETED) {
 		s.Poller.Release([]*storagev1.Execution{e})
 		return
 	}
-	s.Log.Error("cannot deliver an execution because its payload is missing", slog.String("execution", fsm.ExecutionID(e)))
+	s.Log.Error("cannot deliver an execution because its payload is missing", slog.String("execution", keys.ExecutionID(e)))
 }
 
 // poll records the worker, waits for work, and counts the claim as waiting meanwhile. It may run on any goroutine.
@@ -213,7 +215,7 @@ func parseClaim(v *validate.Violations, req *carillonv1.ClaimRequest) backend.Po
 		FirstTry: req.FirstTry || req.ClaimId == "",
 	}
 	if poll.ClaimID == "" {
-		poll.ClaimID = ident.New()
+		poll.ClaimID = propose.NewID()
 	}
 	return poll
 }
@@ -236,16 +238,16 @@ func parseWeights(v *validate.Violations, weights map[string]uint32, queues []st
 
 // LeaseOf is a leased execution as its worker sees it.
 func (s *Service) LeaseOf(caller *guard.Caller, e *storagev1.Execution, payload []byte) *carillonv1.Lease {
-	t, id := e.Template, fsm.ExecutionID(e)
+	t, id := e.Template, keys.ExecutionID(e)
 	token := caller.SignLease(guard.LeaseToken{Shard: s.Shards.Current().First().ShardOf(e.Tenant, e.JobId), Fencing: e.Fencing}, id)
 	return &carillonv1.Lease{
 		ExecutionId: id, LeaseToken: token.String(), FencingNumber: e.Fencing, JobId: e.JobId, Tenant: e.Tenant,
-		Queue: t.GetQueue(), Attempt: e.Attempt, MaxAttempts: fsm.RetryOf(e).GetMaxAttempts(), NominalTime: convert.Time(e.NominalMs),
+		Queue: t.GetQueue(), Attempt: e.Attempt, MaxAttempts: spec.RetryOf(e).GetMaxAttempts(), NominalTime: convert.Time(e.NominalMs),
 		Deadline: convert.Time(e.DeadlineMs), LeaseLength: convert.Duration(e.LeaseLengthMs), Payload: payload,
 		ContentType: t.GetContentType(), PayloadRef: t.GetPayloadRef(), Headers: convert.Map(t.GetHeaders()), Priority: t.GetPriority(),
-		Kind: carillonv1.ExecutionKind(e.Kind), JobVersion: e.JobVersion, Progress: e.Progress, Backoff: convert.OptionalDuration(fsm.BackoffMS(e)),
+		Kind: carillonv1.ExecutionKind(e.Kind), JobVersion: e.JobVersion, Progress: e.Progress, Backoff: convert.OptionalDuration(spec.BackoffMS(e)),
 		AttemptTimeout: s.attemptTimeLeft(e), HasJournal: e.HasJournal, UncountedAttempts: e.BudgetBase, ReceivedOrder: e.ReceivedOrder,
-		KeyScope: fsm.KeyScope(e), AtMostOnce: fsm.StartsOnce(e), LastChance: fsm.IsLastChance(e),
+		KeyScope: rows.KeyScope(e), AtMostOnce: spec.StartsOnce(e), LastChance: spec.IsLastChance(e),
 		Recurring: !e.OneShot && e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
 	}
 }
@@ -261,7 +263,7 @@ func (s *Service) attemptTimeLeft(e *storagev1.Execution) *durationpb.Duration {
 
 // holder identifies the lease that a worker refers to.
 type holder struct {
-	id      fsm.Identity
+	id      keys.Identity
 	shard   uint32
 	fencing uint64
 }
@@ -325,7 +327,7 @@ func (s *Service) Heartbeat(ctx context.Context, req *carillonv1.HeartbeatReques
 		}
 		cmd.Heartbeats = &storagev1.Heartbeats{Items: items}
 		return cmd
-	}, func(i int, item fsm.Item, err error) { beatResult(res.Results[i], item, err) })
+	}, func(i int, item result.Item, err error) { beatResult(res.Results[i], item, err) })
 	return res, nil
 }
 
@@ -349,7 +351,7 @@ func parseBeat(v *validate.Violations, h holder, id string, item interface {
 }
 
 // beatResult converts the result of one heartbeat into the status that tells the worker what to do.
-func beatResult(out *carillonv1.HeartbeatResult, item fsm.Item, err error) {
+func beatResult(out *carillonv1.HeartbeatResult, item result.Item, err error) {
 	switch {
 	case err != nil:
 		out.Error = apierror.Item(err)
@@ -357,7 +359,7 @@ func beatResult(out *carillonv1.HeartbeatResult, item fsm.Item, err error) {
 		out.Status, out.Deadline = carillonv1.HeartbeatStatus_HEARTBEAT_STATUS_CANCEL_REQUESTED, convert.Time(item.DeadlineMS)
 	case item.Refusal == nil:
 		out.Status, out.Deadline = carillonv1.HeartbeatStatus_HEARTBEAT_STATUS_OK, convert.Time(item.DeadlineMS)
-	case item.Refusal.Code == fsm.FailedPrecondition, item.Refusal.Code == fsm.NotFound:
+	case item.Refusal.Code == result.FailedPrecondition, item.Refusal.Code == result.NotFound:
 		out.Status = carillonv1.HeartbeatStatus_HEARTBEAT_STATUS_LOST
 	default:
 		out.Error = apierror.Item(apierror.FromRefusal(item.Refusal))

@@ -1,6 +1,0 @@
-//go:build cgo
-
-package memory
-
-// storeIsOffHeap is true because Pebble allocates its block cache and memtables with malloc when it is built with cgo.
-const storeIsOffHeap = true

@@ -1,6 +1,0 @@
-//go:build !cgo
-
-package memory
-
-// storeIsOffHeap is false because Pebble keeps its block cache and memtables on the Go heap when it is built without cgo.
-const storeIsOffHeap = false

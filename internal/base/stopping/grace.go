@@ -1,0 +1,18 @@
+package stopping
+
+import (
+	"context"
+	"time"
+)
+
+// FOLDED grace lets a step in progress finish after its context has ended. The notifier and the outbox relay call it. It has no state.
+
+// WithGrace returns a context that ends period after parent does.
+func WithGrace(parent context.Context, period time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(parent))
+	stop := context.AfterFunc(parent, func() { time.AfterFunc(period, cancel) })
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}

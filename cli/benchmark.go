@@ -20,8 +20,6 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
 
-// FOLDED benchmark implements the bench command. Package cli mounts it. Package bench does the work, and owns all goroutines.
-
 // benchGCPercent makes the benchmark collect garbage less often, because it shares the CPU with the server that it measures.
 const benchGCPercent = 400
 

@@ -3,8 +3,8 @@
 //
 // Run is the only entry point, and main calls it once. Run waits for the goroutines and processes that it starts.
 //
-// This package only assembles the command tree. Each group of commands is a package under internal, and internal/cmd explains how
-// to declare a command.
+// This package assembles the command tree, and has a few small commands. Each larger group is a package under internal, and
+// internal/cmd explains how to declare a command.
 package cli
 
 import (

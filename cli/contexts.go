@@ -19,8 +19,6 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 )
 
-// FOLDED contexts implements the contexts commands, on top of package connection. Package cli mounts it. It starts no goroutines.
-
 // contextsCommand declares the contexts command.
 func contextsCommand(dial connection.Dialer) *cmd.Command {
 	return &cmd.Command{

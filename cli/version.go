@@ -13,8 +13,6 @@ import (
 	"github.com/carillon-scheduler/carillon/node"
 )
 
-// FOLDED about implements the version and completion commands. Package cli mounts it. It starts no goroutines.
-
 // version is the build information that the version command prints.
 type version struct {
 	Version  string `json:"version"`

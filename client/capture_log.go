@@ -10,8 +10,8 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// FOLDED capture collects what an attempt logs until its worker has sent it. Package client creates a Log for each attempt, and
-// gives handlers a slog.Handler or a Writer for it. A Log and its handlers are safe for concurrent use, and never block.
+// A capturedLog collects what an attempt logs until its worker has sent it. The worker creates one for each attempt, and gives handlers a
+// slog.Handler or a writer for it. A log and its handlers are safe for concurrent use, and never block.
 
 // capturedLog numbers the lines of one attempt, and holds those that the server has not acknowledged.
 type capturedLog struct {

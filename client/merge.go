@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// FOLDED merge batches the creates, completions and checkpoints of package client. A Merger is safe for concurrent use.
+// A merger batches creates, completions or checkpoints. It is safe for concurrent use.
 
 // errMergerClosed is returned for an item that is added after Close.
 var errMergerClosed = errors.New("client is closed")

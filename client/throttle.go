@@ -5,8 +5,6 @@ import (
 	"time"
 )
 
-// FOLDED throttle keeps the client from repeating a warning. It is safe for concurrent use.
-
 // maxKeys bounds the memory, because keys come from jobs.
 const maxKeys = 1000
 

@@ -8,10 +8,10 @@ import (
 	"github.com/carillon-scheduler/carillon/cron"
 )
 
-// FOLDED cronwords describes cron expressions in English, such as "at 02:30 on weekdays". The web console uses it.
+// This file describes cron expressions in English, such as "at 02:30 on weekdays".
 //
-// It works on the canonical form that package cron produces, so it has no opinion of its own on the syntax. An expression that has
-// no short and exact description gets none. The package has no state, and is safe for concurrent use.
+// It works on the canonical form that package cron produces, so it has no opinion of its own on the syntax. An expression that has no short
+// and exact description gets none.
 
 // maxListed is the longest list of times or days in a description.
 const maxListed = 6

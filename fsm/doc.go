@@ -6,10 +6,10 @@
 // # The life of a job
 //
 // A one-shot job has one execution, and that has one row, which moves to another key at each
-// step. The packages in parentheses are under fsm/internal.
+// step. The packages in parentheses are under fsm or fsm/internal.
 //
 //  1. CreateJobs writes the job's row, and the execution as a timer at its due time (jobs).
-//     [Effects] reports the timer to the leader's timing wheel.
+//     [result.Effects] reports the timer to the leader's timing wheel.
 //  2. At that time the leader proposes Advance, which pops the due timers (txn). The execution
 //     is held if its job is paused, and otherwise becomes ready in its queue (executions).
 //  3. Claim checks the limits (permits) and leases the execution under the next fencing number.
@@ -26,7 +26,7 @@
 //
 // # Sequences and workflows
 //
-// At step 2, a job that is behind another in its sequence is held as blocked (sequences), and the
+// At step 2, a job that is behind another in its sequence is held as blocked (runs), and the
 // execution of a job with steps is held as a running workflow run (runs). The end of a job or a step
 // only requests a wake. Wakes run after the entry's commands, or from a timer if the entry is full,
 // and admit the next job or create the executions of the next steps (workflows).
@@ -39,41 +39,38 @@
 //
 // # Splits
 //
-// After BeginSplit, each replica divides the shard's rows between two new shards with a [SplitCopy]
-// (split), while the shard keeps running. SealSplit then freezes the rows, and later commands are
-// refused as [Sealed]. Until then, CancelSplit abandons the split (admin).
+// After BeginSplit, each replica divides the shard's rows between two new shards with a [partition.SplitCopy]
+// (partition), while the shard keeps running. SealSplit then freezes the rows, and later commands are
+// refused as [result.Sealed]. Until then, CancelSplit abandons the split (admin).
 //
 // # Parts
 //
-// This package connects the parts (open.go) and passes commands to them (machine.go). Most other
-// names are aliases and wrappers. A wrapper's comment is also the contract of the function that it
-// calls. An alias is documented where it is defined, with its fields and methods, as in
-// "go doc ./fsm/result Effects". Imports run down this list:
+// This package connects the parts (open.go) and passes commands to them (machine.go). The parts that only Apply needs are under
+// fsm/internal, and callers import the others directly. Imports run down this list:
 //
-//	reports     demand
+//	readers     query
 //	commands    admin undelete quarantine bulk deadletters durable jobs recurring workflows executions
-//	state       tasks events jobstore journals runs sequences permits usage txn
-//	readers     query split check partition
+//	state       tasks events jobstore journals runs permits txn
+//	checks      partition check
 //	rules       settings search filters spec series result
 //	format      rows keys jsonscan bound
 //
-// Only commands and state change a running shard. The fields of a job are declared in
-// internal/spec/fields.go.
+// Only commands and state change a running shard. The fields of a job are declared in spec/fields.go.
 //
 // # Determinism
 //
 // Every replica must compute the same rows from the same log. The package therefore
 // reads no clock (time is the entry's stamp), uses no randomness, starts no
 // goroutines, logs nothing and knows nothing of Pebble, raft or Connect. A rejected
-// command is a [Refusal] value, identical on every replica. A panic means a corrupt
+// command is a [result.Refusal] value, identical on every replica. A panic means a corrupt
 // row, an unsupported level or a bug. Any change to what Apply accepts or writes,
-// including stored text, needs a new level; see [MaxLevel].
+// including stored text, needs a new level; see [bound.MaxLevel].
 //
 // # Callers
 //
 // Package node/replica calls Apply, one entry at a time per shard. Packages rpc and
-// node use the read functions, such as [GetJob] and [Find], which work on any
-// consistent [Reader] from any goroutine.
+// node use the read functions, such as [query.GetJob], which work on any
+// consistent [rows.Reader] from any goroutine.
 //
 // # Terms
 //

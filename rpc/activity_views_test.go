@@ -27,7 +27,7 @@ import (
 	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
-// These limits are those of package query.
+// These limits are those of package reads.
 const maxRowsPerPage, minTimersPerShard = 20_000, 2_000
 
 // upcomingRuns reads all pages of upcoming runs.

@@ -19,7 +19,7 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
-// maxFailureLookups is the limit of package query.
+// maxFailureLookups is the limit of package reads.
 const maxFailureLookups = 2_000
 
 // allFailures returns the failures on all pages of a list, and the number of pages.

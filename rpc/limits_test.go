@@ -525,14 +525,14 @@ func limitEdges() map[string][]edge {
 		},
 		// The transport's, tested in transport_test.go, intake_test.go and turns_test.go, and package manifest's.
 		"batch_bytes": nil, "inflight_bytes": nil, "refused_bytes": nil, "turns": nil, "parts": nil, "apply_file": nil,
-		// Tested with the calls that they apply to, in package fsm and in package roster.
+		// Tested with the calls that they apply to, in package fsm and in package backend.
 		"journal": nil, "journal_names": nil, // journal_test.go, and durable_limits_test.go in package fsm
 		"journal_margin": nil, "step_policy": nil, "step_error": nil, // journal_failures_test.go
 		"awaited_names": nil, "child_rivals": nil, // journal_await_test.go, and durable_outcomes_test.go in package fsm
 		"waiters": nil, "mask_paths": nil, "cancel_tasks": nil, "listed_workers": nil, "explained_runs": nil, "view_pages": nil, "dead_groups": nil,
 		// Tested in drain_test.go and executions_test.go.
 		"shed_after": nil, "payload_page": nil,
-		// Enforced by packages query and undelete, and not by the validation of a request.
+		// Enforced by packages reads and undelete, and not by the validation of a request.
 		"explained_journals": nil,
 		// Tested in pages_test.go, and in package fsm.
 		"page_bytes": nil, "page_memory": nil, "hidden_rows": nil, "used_queues": nil,

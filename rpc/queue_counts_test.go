@@ -18,7 +18,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// These limits are those of package query.
+// These limits are those of package reads.
 const (
 	maxCounted       = 5_000
 	maxReadyCounted  = 1_000

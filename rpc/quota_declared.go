@@ -58,7 +58,7 @@ func checkDeclared(ctx context.Context, e effect) error {
 	case c.Facts == nil:
 		return nil
 	case e.quota == v1.CallFacts_QUOTA_UNSPECIFIED:
-		return fmt.Errorf("%s sends a command that package quota does not classify", c.Name)
+		return fmt.Errorf("%s sends a command that effectOf does not classify", c.Name)
 	case !isCovered:
 		return fmt.Errorf("%s declares %s, but sends a command that needs %s", c.Name, declared, e.quota)
 	case e.quota == v1.CallFacts_QUOTA_NEW_WORK && !c.HasTakenQuota:

@@ -14,9 +14,9 @@ import (
 	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
-// FOLDED quota stands between the API's handlers and the shards. It refuses the commands that do not fit what their call declares in the
-// proto files, and those that would add data to existing jobs while a tenant's stored bytes are used up or a disk is below its reserve.
-// New jobs and executions carry their own verdict; see backend.Admitter. A Gate is safe for concurrent use.
+// A quotaGate stands between the API's handlers and the shards. It refuses the commands that do not fit what their call declares in the
+// proto files, and those that would add data to existing jobs while a tenant's stored bytes are used up or a disk is below its reserve. New
+// jobs and executions carry their own verdict; see backend.Admitter. It is safe for concurrent use.
 
 // quotaBackend is what a Gate guards.
 type quotaBackend struct {

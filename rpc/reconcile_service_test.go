@@ -19,7 +19,7 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/schedules"
 )
 
-// maxReconcileWork is the limit of package query.
+// maxReconcileWork is the limit of package reads.
 const maxReconcileWork = 50_000
 
 func (s *scene) reconcile(req *carillonv1.ReconcileRequest) (*carillonv1.ReconcileResponse, error) {

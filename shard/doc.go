@@ -6,6 +6,7 @@
 //   - [Gather] and its variants call several shards at once, and [Merge] combines their ordered pages.
 //   - [List] issues and parses page tokens, and [Walk] continues a list across shards and their splits.
 //   - [WithMap] gives an operation one version of the map, and repeats it if a shard splits meanwhile.
+//   - A [Regrouper] sends the commands for a split shard to its children.
 //
 // Everything but a Walk is safe for concurrent use, and no goroutine outlives a call.
 package shard

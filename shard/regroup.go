@@ -13,18 +13,18 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// FOLDED regroup keeps requests working while their shard is split. The gateway and the simulation pass every command through a
-// Regrouper on its way to the router.
+// A Regrouper keeps requests working while their shard is split. The gateway and the simulation pass every command through one on its way
+// to the router.
 //
-// A sealed parent refuses a command as a whole and names the map version that replaces it. The Regrouper waits until the node has
-// that map. It then divides a command about jobs or leases among the children, waits for their first leaders, and merges the results
-// as if the parent had applied the command. Any other command, and any read, fails with *shard.Retired, because only its caller
-// knows what it should mean for two shards.
+// A sealed parent refuses a command as a whole and names the map version that replaces it. The Regrouper waits until the node has that map.
+// It then divides a command about jobs or leases among the children, waits for their first leaders, and merges the results as if the parent
+// had applied the command. Any other command, and any read, fails with *shard.Retired, because only its caller knows what it should mean
+// for two shards.
 //
-// A command is sent again only if it certainly had no effect. If one child applies its part and the other fails, the outcome of the
-// whole command is ambiguous.
+// A command is sent again only if it certainly had no effect. If one child applies its part and the other fails, the outcome of the whole
+// command is ambiguous.
 //
-// A Regrouper is safe for concurrent use. It starts no goroutine and waits only through its Clock, so it is deterministic in the
+// A Regrouper is safe for concurrent use. It starts no goroutine and waits only through its RegroupClock, so it is deterministic in the
 // simulation.
 
 const (

@@ -7,8 +7,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// FOLDED backup describes the contents of a backup, apart from where and how it is stored. The CLI writes and reads backups, and
-// package node restores and checks them.
+// This file describes the contents of a backup, apart from where and how it is stored.
 
 // Description says what a backup holds.
 type Description struct {

@@ -17,8 +17,8 @@ import (
 	"github.com/carillon-scheduler/carillon/shard"
 )
 
-// FOLDED restoreplan assigns the shards of a continuous archive to the nodes that restore them, and reads and writes the file that
-// tells each machine. The backup commands and package node use it. A Plan is not modified after it is made.
+// This file assigns the shards of a continuous archive to the nodes that restore them, and reads and writes the file that tells each
+// machine. A RestorePlan is not modified after it is made.
 
 const (
 	// PlanFormat is the version of the file that this package writes, and the newest that it reads.

@@ -1,4 +1,4 @@
-// Package bound holds the limits and levels that all packages under fsm share. It has no state.
+// Package bound holds the limits and levels of the state machine. It has no state.
 package bound
 
 import (

@@ -1,5 +1,4 @@
-// Package keys is the layout of a shard's keys, which is a stored format. It builds and parses keys
-// and execution ids for all packages under fsm. It has no state.
+// Package keys is the layout of a shard's keys, which is a stored format. It builds and parses keys and execution ids. It has no state.
 package keys
 
 import (

@@ -1,6 +1,6 @@
-// Package partition prepares a backup's shards for a new cluster: a Partition redistributes their rows,
-// and Amend changes one shard in place. Both work on rows alone, without a machine, on one goroutine.
-// Rows are classified by keys.JobIn and rows.GaugeOf.
+// Package partition moves rows between shards. A Partition redistributes a backup's rows for a new cluster, Amend changes one shard in
+// place, and a SplitCopy divides a shard. All work on rows alone, without a machine, on one goroutine. Rows are classified by keys.JobIn
+// and rows.GaugeOf.
 package partition
 
 import (

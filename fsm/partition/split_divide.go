@@ -9,12 +9,10 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// FOLDED split computes the rows of a split's two children from those of their parent. It works on
-// rows alone, without a machine. Package admin applies the commands of a split.
+// This file computes the rows of a split's two children from those of their parent. Package admin applies the commands of a split.
 //
-// The children are a pure function of the sealed parent's rows, so every replica gets the same
-// ones, however and whenever it computes them. Except for the meta row, the function looks at one
-// row at a time and keeps its key:
+// The children are a pure function of the sealed parent's rows, so every replica gets the same ones, however and whenever it computes them.
+// Except for the meta row, the function looks at one row at a time and keeps its key:
 //
 //   - A row of a job goes to the child that has the job's slot. That includes its timers, expiry
 //     rows, idempotency records and backfills. Grants go by the slot of their limit.
@@ -23,7 +21,7 @@ import (
 //   - The heir alone gets events, figures and audit records.
 //   - Both get bulk tasks, usage and permits, changed so that no sum over the cluster grows.
 //
-// [Views] evaluates the function on demand, and a [Copy] stores its result while the parent runs.
+// [SplitViews] evaluates the function on demand, and a [SplitCopy] stores its result while the parent runs.
 
 // side is a set of children.
 type side uint8

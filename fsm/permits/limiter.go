@@ -1,4 +1,4 @@
-// Package permits enforces concurrency and rate limits when executions are claimed. Its parts
+// Package permits enforces concurrency and rate limits when executions are claimed, and counts what tenants with a quota store. Its parts
 // belong to one fsm.Machine and are not safe for concurrent use.
 //
 // Queues and tenants can have cluster-wide concurrency and rate limits. Each shard has

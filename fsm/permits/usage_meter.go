@@ -13,14 +13,12 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// FOLDED usage counts what each tenant with a quota stores. Its parts belong to one fsm.Machine
-// and are not safe for concurrent use.
+// This file counts what each tenant with a quota stores.
 //
-// A tenant with a quota is metered. From the entry that sets the quota, every write to
-// one of its rows adjusts its usage, so the shard has an exact total without scanning.
-// Rows that existed before are counted once, by the leader in a snapshot, and added by
-// a command. Quotas are enforced by admission control in the node, which sums the
-// usage of all shards; this package only counts. Tenants without a quota cost nothing.
+// A tenant with a quota is metered. From the entry that sets the quota, every write to one of its rows adjusts its usage, so the shard has
+// an exact total without scanning. Rows that existed before are counted once, by the leader in a snapshot, and added by a command. Quotas
+// are enforced by admission control in the node, which sums the usage of all shards; the meter only counts. Tenants without a quota cost
+// nothing.
 
 // UsageMeter keeps the usage rows of the tenants that have a quota up to date.
 type UsageMeter struct {

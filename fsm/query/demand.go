@@ -10,8 +10,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// FOLDED demand counts the executions that could occupy a worker now, for autoscalers. It only reads rows, and is called
-// through CountDemand. A Demand is for one goroutine.
+// This file counts the executions that could occupy a worker now, for autoscalers. A Demand is for one goroutine.
 
 const (
 	// demandWindowMS is how far ahead a rate limit admits starts. Workers keep its token bucket empty, so the bucket's level

@@ -1,6 +1,5 @@
-// Package query implements the read functions of package fsm, whose comments give their full
-// contracts. They work on any consistent Reader, and panic with keys.CorruptRow on a row that
-// cannot be decoded. A cursor is opaque, and nil at the end. It only reads, and calls may run
+// Package query answers questions about one shard's jobs, executions and events. Its functions work on any consistent rows.Reader, and
+// panic with keys.CorruptRow on a row that cannot be decoded. A cursor is opaque, and nil at the end. It only reads, and calls may run
 // concurrently.
 package query
 

@@ -1,6 +1,5 @@
-// Package rows reads, encodes and decodes a shard's rows for all packages under fsm, and classifies
-// them by the tenant and the gauge that count them. A function that cannot report a malformed row
-// panics with keys.CorruptRow. It has no state.
+// Package rows reads, encodes and decodes a shard's rows, and classifies them by the tenant and the gauge that count them. A function that
+// cannot report a malformed row panics with keys.CorruptRow. It has no state.
 package rows
 
 import (

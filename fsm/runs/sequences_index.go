@@ -10,11 +10,11 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// FOLDED sequences keeps the jobs of each sequence in order. Package executions consults it before an execution starts, and
-// notifies it when one ends. An Index belongs to one fsm.Machine and is not safe for concurrent use.
+// This file keeps the jobs of each sequence in order. Package executions consults it before an execution starts, and notifies it when one
+// ends. Sequences belongs to one fsm.Machine and is not safe for concurrent use.
 //
-// Each unfinished job has one row. That of the head has a fixed key, so that checking it takes no scan, and those of the followers
-// are keyed by position. When the head leaves, the first follower's row takes its place:
+// Each unfinished job has one row. That of the head has a fixed key, so that checking it takes no scan, and those of the followers are
+// keyed by position. When the head leaves, the first follower's row takes its place:
 //
 //	head: a    17: b    23: c        a ends        head: b    23: c
 //

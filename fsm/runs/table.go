@@ -1,5 +1,6 @@
-// Package runs stores the progress of workflow runs, and the executions of their steps that have ended. Package executions reports
-// to it, and package workflows decides what starts next. A Table belongs to one fsm.Machine and is not safe for concurrent use.
+// Package runs stores the progress of workflow runs, and the executions of their steps that have ended. It also keeps sequences in order.
+// Package executions reports to it, and package workflows decides what starts next. A Table belongs to one fsm.Machine and is not safe for
+// concurrent use.
 //
 // A run consists of its own execution, whose template has the definition, one row with the progress of all steps, and one execution
 // for each item that has started. Those are ready, leased and retried like any other, but end in step rows instead of the history or

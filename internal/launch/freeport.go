@@ -9,12 +9,12 @@ import (
 	"syscall"
 )
 
-// FOLDED freeport reserves loopback TCP ports for servers whose address must be known before they start, or must stay the same
-// across restarts. Tests and benchmarks use it. Any other server should listen on port 0.
+// This file reserves loopback TCP ports for servers whose address must be known before they start, or must stay the same across restarts.
+// Tests and benchmarks use it. Any other server should listen on port 0.
 //
-// Ports are below the ephemeral range, so an outgoing connection cannot take the port of a server that is down. A port is reserved
-// by holding the UDP port with the same number until the process exits. That keeps out every other user of this package, in any
-// process, and leaves the TCP port free. All functions are safe for concurrent use.
+// Ports are below the ephemeral range, so an outgoing connection cannot take the port of a server that is down. A port is reserved by
+// holding the UDP port with the same number until the process exits. That keeps out every other user of these functions, in any process,
+// and leaves the TCP port free. All functions are safe for concurrent use.
 
 // Ephemeral ports start at 32768 on Linux, and at 49152 on macOS and Windows.
 const lowestPort, portCount = 15_000, 17_000

@@ -1,5 +1,5 @@
-// Package launch starts servers as child processes, waits until they are ready, keeps their output and stops them. The demo, the
-// benchmarks and the tests use it. It is part of the carillon binary, so the helpers that need a test are in testutil/testserver.
+// Package launch reserves ports, starts servers as child processes, waits until they are ready, keeps their output and stops them. The
+// demo, the benchmarks and the tests use it. It is part of the carillon binary, so the helpers that need a test are in testutil/testserver.
 //
 // A Process and a Log are safe for concurrent use. A Server must not be used while one of its methods changes it.
 package launch

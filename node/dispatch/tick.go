@@ -1,14 +1,14 @@
 package dispatch
 
-// FOLDED tick decides when the planner notices due timers. It has no clock and no lock.
+// This file decides when the planner notices due timers. It has no clock and no lock.
 //
-// A commit has a fixed cost in messages, syncs and wake-ups that is many times the cost of one execution. Timers are therefore
-// noticed in ticks: at most once in each TickMS, for all shards together, so that their rounds share one commit and one claim.
-// Ticks are aligned to the clock, so the leaders on all nodes fire together. If they find few timers, nearly all
-// the cost is fixed, and they come only once in each SlowMS.
+// A commit has a fixed cost in messages, syncs and wake-ups that is many times the cost of one execution. Timers are therefore noticed in
+// ticks: at most once in each TickMS, for all shards together, so that their rounds share one commit and one claim. Ticks are aligned to
+// the clock, so the leaders on all nodes fire together. If they find few timers, nearly all the cost is fixed, and they come only once in
+// each SlowMS.
 //
-// A timer on an idle node does not wait: the first one after idleTicks periods without a tick starts a tick at once.
-// So does a timer that is already due when it is written, such as that of a job to run now, and a claim that does not wait.
+// A timer on an idle node does not wait: the first one after idleTicks periods without a tick starts a tick at once. So does a timer that
+// is already due when it is written, such as that of a job to run now, and a claim that does not wait.
 
 const (
 	// idleTicks is the number of periods without a tick after which a node counts as idle.

@@ -13,7 +13,7 @@ import (
 )
 
 // Mesh makes a node's connections to the other nodes. If the link to one of them is cut, it connects through nodes that still
-// reach both, so that everything above it sees a complete network. Package mesh chooses the paths. Its methods are safe for
+// reach both, so that everything above it sees a complete network. A PathTable chooses the paths. Its methods are safe for
 // concurrent use.
 type Mesh struct {
 	creds  *Credentials

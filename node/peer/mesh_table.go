@@ -6,21 +6,21 @@ import (
 	"time"
 )
 
-// FOLDED mesh chooses the path on which a node connects to each of the others: directly, or through relays when the direct link
-// is cut. Package peer carries out its probes on real connections, and the simulation on virtual ones.
+// A PathTable chooses the path on which a node connects to each of the others: directly, or through relays when the direct link is cut. The
+// code in mesh.go carries out its probes on real connections, and the simulation on virtual ones.
 //
-// Nothing is exchanged while all paths work. When a peer stops responding, the node probes its current path and the paths through
-// the peers that it still reaches. For example, after the link between a and b is cut:
+// Nothing is exchanged while all paths work. When a peer stops responding, the node probes its current path and the paths through the peers
+// that it still reaches. For example, after the link between a and b is cut:
 //
 //	  0 ms  a probes b directly, and gets no response
 //	100 ms  a probes b through c, which succeeds
 //	200 ms  a second probe through c succeeds
 //	300 ms  so does a third, while the direct one still waits: a now connects to b through c
 //
-// A slow peer delays the probes on all paths alike, and any success of the current path ends the search, so load alone changes no
-// path. The node that connects chooses the whole path and a relay only makes direct connections, so there can be no loops.
+// A slow peer delays the probes on all paths alike, and any success of the current path ends the search, so load alone changes no path. The
+// node that connects chooses the whole path and a relay only makes direct connections, so there can be no loops.
 //
-// The package has no goroutines, clock or locks.
+// A PathTable has no goroutines, clock or locks.
 
 const (
 	// SilenceLimit is how long a peer may fail to respond before the caller should call Doubt.

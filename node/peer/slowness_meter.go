@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// FOLDED slowness decides whether a node is so much slower than its peers that it should not lead, and who should take over.
+// The slowness files decide whether a node is so much slower than its peers that it should not lead, and who should take over.
 //
-// Each node measures only itself and sends the result with its heartbeats, so a slow link makes no node look slow. The verdicts only
-// start raft's leadership transfers, and no safety property depends on them. docs/adr/0062-slow-leaders-hand-over.md has the reasons.
+// Each node measures only itself and sends the result with its heartbeats, so a slow link makes no node look slow. The verdicts only start
+// raft's leadership transfers, and no safety property depends on them. docs/adr/0062-slow-leaders-hand-over.md has the reasons.
 //
-// Package node and the simulation call this package. It reads no clock, and its types are not safe for concurrent use.
+// Package node and the simulation call this code. It reads no clock, and its types are not safe for concurrent use.
 
 const (
 	// SlownessProbeInterval is how often a node probes itself.

@@ -13,7 +13,7 @@
 //
 // # Claims
 //
-// Poller asks one leader at a time for leases, starting with the worker's home; see package homes. If a leader leaves most of a large
+// Poller asks one leader at a time for leases, starting with the worker's home; see homes.go. If a leader leaves most of a large
 // claim unfilled, the others are asked together, each for a share.
 //
 // If none has work, the claim may wait briefly at the home, and then waits at the local dispatcher. The node broadcasts the

@@ -11,7 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
-// itinerary is the order in which a claim visits the leaders, and its part in its worker's stay. See package homes.
+// itinerary is the order in which a claim visits the leaders, and its part in its worker's stay. See homes.go.
 type itinerary struct {
 	claim homeClaim
 	start homeStart

@@ -8,12 +8,12 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// FOLDED homes decides which leader a worker's claim goes to first: its home. Package route calls it for every claim while shards
-// have several leaders. A Table is safe for concurrent use, and takes the time as an argument.
+// This file decides which leader a worker's claim goes to first: its home. The Poller calls it for every claim while shards have several
+// leaders. A homeTable is safe for concurrent use, and takes the time as an argument.
 //
-// A worker that stays with one leader is cheap to serve, because its completions and its next claim share a call and a commit. But
-// every leader with work needs its share of the workers. Each worker therefore goes around all shards, and stays with the leader of
-// each for a bounded time. It skips the leaders that have no work for it, so it hardly moves unless there is a backlog.
+// A worker that stays with one leader is cheap to serve, because its completions and its next claim share a call and a commit. But every
+// leader with work needs its share of the workers. Each worker therefore goes around all shards, and stays with the leader of each for a
+// bounded time. It skips the leaders that have no work for it, so it hardly moves unless there is a backlog.
 
 // A stay ends when it reaches one of these limits, or when the home cannot fill a claim.
 const (

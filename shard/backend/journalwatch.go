@@ -8,10 +8,10 @@ import (
 	"github.com/carillon-scheduler/carillon/shard"
 )
 
-// FOLDED journalwatch wakes the calls that wait on one node for a change to a journal. The node passes on what its own shards and the
-// other leaders report, and the API's handlers wait. A report can be lost, so a waiter must also read its journal now and then.
+// A JournalWatcher wakes the calls that wait on one node for a change to a journal. The node passes on what its own shards and the other
+// leaders report, and the API's handlers wait. A report can be lost, so a waiter must also read its journal now and then.
 //
-// A Watcher is safe for concurrent use, never blocks, and starts no goroutine.
+// It is safe for concurrent use, never blocks, and starts no goroutine.
 
 // MaxJournalWaiters bounds the calls that wait on one node.
 const MaxJournalWaiters = 10_000

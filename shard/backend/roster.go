@@ -6,11 +6,11 @@ import (
 	"sync"
 )
 
-// FOLDED roster remembers which workers have recently called a node.
+// A Roster remembers which workers have recently called a node.
 //
-// Package rpc updates a node's [Table] on every worker call, and package node sends it to the peers that ask for it. The table
-// lives only in memory, and nothing depends on it except the list of workers and the explanations of jobs. Time is an argument, in
-// milliseconds since 1970.
+// Package rpc updates a node's Roster on every worker call, and package node sends it to the peers that ask for it. It lives only in
+// memory, and nothing depends on it except the list of workers and the explanations of jobs. Time is an argument, in milliseconds since
+// 1970.
 
 const (
 	// WorkerExpiryMS is how long a worker is remembered after its last call, and a queue after the worker last claimed from it.

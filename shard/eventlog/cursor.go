@@ -1,5 +1,5 @@
 // Package eventlog reads the event logs of all shards as one stream, and waits for new events. Package rpc serves the stream to
-// callers, package query waits for the results of jobs, and the node measures the lag of named consumers.
+// callers, package reads waits for the results of jobs, and the node measures the lag of named consumers.
 //
 // It only reads snapshots, so a reader never delays the state machine or holds back retention. A Reader is safe for concurrent use
 // and starts no goroutine that outlives a call.

@@ -1,7 +1,7 @@
 // Package reads answers the API's questions about the contents of shards: single jobs and executions, paginated lists, counts
 // and reports. The API's handlers validate a request, call a query and translate its result.
 //
-// Package fsm reads one snapshot. This package chooses the shards, bounds the work and combines the results. Each shard is read
+// Package fsm/query reads one snapshot. This package chooses the shards, bounds the work and combines the results. Each shard is read
 // at a different moment, so a result is consistent within a shard but not across shards. A query fails if a shard that it needs
 // cannot be read, with one of the errors of package shard.
 //

@@ -1,5 +1,5 @@
 // Package reconcile compares the occurrences that schedules name with the outcomes that a
-// shard has recorded for them. Package query calls it to serve Reconcile.
+// shard has recorded for them. Package reads calls it to serve Reconcile.
 //
 // It evaluates schedules itself and does not use a job's precomputed times or timers, so it
 // also finds what the state machine or the cron expander got wrong. An occurrence without an

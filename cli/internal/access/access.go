@@ -1,4 +1,4 @@
-// Package access implements the auth, tokens and bindings commands. Package cli mounts it. It starts no goroutines.
+// Package access implements the auth, tokens, bindings, certs and audit commands. Package cli mounts it. It starts no goroutines.
 package access
 
 import (

@@ -11,8 +11,6 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// FOLDED audit implements the audit commands. Package cli mounts it. It starts no goroutines.
-
 // AuditCommand declares the audit command.
 func AuditCommand() *cmd.Command {
 	return &cmd.Command{

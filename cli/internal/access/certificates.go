@@ -14,8 +14,6 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 )
 
-// FOLDED certificates implements the certs commands. Package cli mounts it. It starts no goroutines.
-
 // CertsCommand declares the certs command.
 func CertsCommand() *cmd.Command {
 	return &cmd.Command{

@@ -14,8 +14,6 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// FOLDED clock implements the clock commands. Package cli mounts it. It starts no goroutines.
-
 // ClockCommand declares the clock command.
 func ClockCommand() *cmd.Command {
 	ordered := "\nJobs that come due in between fire in order, each at its scheduled time. The clock does not wait for workers:\n" +

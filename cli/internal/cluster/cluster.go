@@ -1,5 +1,5 @@
-// Package cluster implements the cluster commands. Package cli mounts it. Only cluster local starts goroutines and processes, and it
-// waits for them.
+// Package cluster implements the cluster, region, clock and encryption commands. Package cli mounts it. Only cluster local and region
+// failover start goroutines or processes, and they wait for them.
 package cluster
 
 import (

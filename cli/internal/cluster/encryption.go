@@ -12,8 +12,6 @@ import (
 	"github.com/carillon-scheduler/carillon/node"
 )
 
-// FOLDED encryption implements the encryption commands. Package cli mounts it. It starts no goroutines.
-
 // EncryptionCommand returns the commands for encryption at rest. They work directly on a data directory, without a server.
 func EncryptionCommand() *cmd.Command {
 	data := flags.String("data", "Data `DIRECTORY` of the node").Required()

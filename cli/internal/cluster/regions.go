@@ -12,8 +12,6 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// FOLDED regions implements the region commands. Package cli mounts it. Only failover starts goroutines, and it waits for them.
-
 // noStandby is the value of --standby that removes the standby region.
 const noStandby = "none"
 

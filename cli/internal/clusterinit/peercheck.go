@@ -7,8 +7,8 @@ import (
 	"github.com/carillon-scheduler/carillon/node/peer"
 )
 
-// FOLDED peercheck connects to a node as one of its peers would, so that `carillon cluster init` can tell which step of a replacement of
-// the cluster secret the node has taken. It has no state.
+// This file connects to a node as one of its peers would, so that `carillon cluster init` can tell which step of a replacement of the
+// cluster secret the node has taken.
 
 // connectAsPeer lets a tool test which cluster secrets a running node uses and accepts. It calls connect with the TLS configuration of a
 // peer whose certificate is from the secret own, and which accepts a node whose certificate is from own or other. It calls it a second

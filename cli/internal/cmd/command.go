@@ -2,7 +2,7 @@
 // runs. Each command line needs its own NewApp.
 //
 // A [Command] holds every fact about one command: its help, examples, flags, timeout and [Action]. To add one, list it among the
-// Subcommands and any Sections of its group, and in docs/reference/cli.md; package audit is a short model. Print text that comes from
+// Subcommands and any Sections of its group, and in docs/reference/cli.md; access/audit.go is a short model. Print text that comes from
 // a server or a file only through package output.
 package cmd
 

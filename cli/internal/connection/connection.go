@@ -1,5 +1,6 @@
-// Package connection decides which server a command calls and with which credentials, from flags, the environment and saved contexts.
-// Package cmd and the long-running commands call it. A lock file serializes changes to the contexts.
+// Package connection decides which server a command calls and with which credentials, from flags, the environment and saved contexts. It
+// also has the intervals of commands that poll. Package cmd and the long-running commands call it. A lock file serializes changes to the
+// contexts.
 package connection
 
 import (

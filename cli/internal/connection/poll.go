@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// FOLDED poll has the intervals and errors of commands that wait for something to finish. The command groups call it. It keeps no
-// state.
+// This file has the intervals and errors of commands that wait for something to finish.
 
 const (
 	// PollTimeout is the default timeout of long-running commands. Rebuilding large replicas takes minutes.

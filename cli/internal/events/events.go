@@ -1,4 +1,5 @@
-// Package events implements the events and notify commands. Package cli mounts it. The commands wait for the consumers that they run.
+// Package events implements the events and notify commands, and the flags of notifications. Package cli mounts it. The commands wait for
+// the consumers that they run.
 package events
 
 import (

@@ -21,8 +21,8 @@ import (
 	"github.com/carillon-scheduler/carillon/notify"
 )
 
-// FOLDED notifier declares the flags that configure notifications, and runs a notifier for each destination that they name. The
-// commands that send notifications call it. Run waits for its goroutines.
+// This file declares the flags that configure notifications, and runs a notifier for each destination that they name. Run waits for its
+// goroutines.
 
 // NotifierFlags returns the flags that New reads.
 func NotifierFlags() []flags.Flag {

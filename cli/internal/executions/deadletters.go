@@ -19,8 +19,6 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// FOLDED deadletters implements the dead-letters commands. Package cli mounts it. It starts no goroutines.
-
 // DeadLettersCommand declares the dead-letters command.
 func DeadLettersCommand() *cmd.Command {
 	taskFlags := []flags.Flag{

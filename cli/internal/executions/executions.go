@@ -1,5 +1,5 @@
-// Package executions implements the executions commands. Package cli mounts it, and other groups use it to list, show and wait for
-// executions. It starts no goroutines.
+// Package executions implements the executions and dead-letters commands. Package cli mounts it, and other groups use it to list, show and
+// wait for executions. It starts no goroutines.
 package executions
 
 import (

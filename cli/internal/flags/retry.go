@@ -12,7 +12,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// FOLDED retry has the flags and the text of a retry policy, which packages jobs and queues share. It keeps no state.
+// This file has the flags and the text of a retry policy, which jobs and queues share.
 
 // RetryPolicy returns the flags for a message's field "retry", under a heading of the help.
 func RetryPolicy(category string) []Flag {

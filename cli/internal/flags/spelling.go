@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// FOLDED spelling suggests what a mistyped command, flag or name was meant to be, for usage errors. It keeps no state.
+// This file suggests what a mistyped command, flag or name was meant to be, for usage errors.
 
 // maxEditDistance is the largest edit distance at which a known word is suggested for a typo.
 const maxEditDistance = 2

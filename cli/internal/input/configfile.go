@@ -12,8 +12,8 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
 
-// FOLDED configfile reads the YAML configuration file of `carillon serve`. It checks only the file's shape; package serve decides
-// which keys exist and what their values mean. Read is safe for concurrent use.
+// This file reads the YAML configuration file of `carillon serve`. It checks only the file's shape; package serve decides which keys exist
+// and what their values mean. ReadConfig is safe for concurrent use.
 
 // maxBytes limits the size of the file.
 const maxBytes = 256 << 10

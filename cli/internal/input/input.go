@@ -1,5 +1,6 @@
-// Package input opens the files and the standard input that commands read, so that no read waits forever: it ends when its
-// context does, or when the source has delivered no data for too long. The commands and cli/internal/manifest call it.
+// Package input opens the files and the standard input that commands read, so that no read waits forever: it ends when its context does, or
+// when the source has delivered no data for too long. It also reads the configuration file of serve, and limits the width of YAML. The
+// commands and package manifest call it.
 //
 // A Reader is for one goroutine. The operating system offers no portable way to interrupt a blocked open or read, so each runs
 // in a goroutine that the caller waits for. One that has to be abandoned touches only memory of its own, and ends with the

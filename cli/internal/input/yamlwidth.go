@@ -8,11 +8,11 @@ import (
 	"go.yaml.in/yaml/v4/plugin/loaderlimits"
 )
 
-// FOLDED yamlwidth refuses very wide YAML before it is parsed, for packages manifest and convert.
+// This file refuses very wide YAML before it is parsed, for packages manifest and convert.
 //
-// The YAML library builds a whole document before its values can be counted, and may first queue all tokens of a collection in
-// brackets. Each value and token takes about 200 bytes, so a few megabytes of text can take gigabytes. Every token but a plain string
-// begins with punctuation, so a Reader counts that on its way to the parser. A Reader is for one goroutine.
+// The YAML library builds a whole document before its values can be counted, and may first queue all tokens of a collection in brackets.
+// Each value and token takes about 200 bytes, so a few megabytes of text can take gigabytes. Every token but a plain string begins with
+// punctuation, so a YAMLReader counts that on its way to the parser. A YAMLReader is for one goroutine.
 
 // MaxYAMLWidth is the most punctuation characters between two calls of Reset, with a pair of quotes counted once. Those in strings count too,
 // so it is above the size of the largest payload.

@@ -1,4 +1,5 @@
-// Package jobs implements the jobs commands; fields.go has a job's flags and display. Package cli mounts it. It starts no goroutines.
+// Package jobs implements the jobs, schedule and reconcile commands; fields.go has a job's flags and display. Package cli mounts it. It
+// starts no goroutines.
 package jobs
 
 import (

@@ -16,8 +16,6 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// FOLDED reconcile implements the reconcile command. Package cli mounts it. It starts no goroutines.
-
 // GapsPerPage is the largest page size that the server accepts.
 const GapsPerPage = 1000
 

@@ -17,9 +17,6 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// FOLDED schedules implements the schedule commands. Package cli mounts it, and package jobs uses it to read and show schedules. It
-// starts no goroutines.
-
 // ScheduleCommand declares the schedule command.
 func ScheduleCommand() *cmd.Command {
 	return &cmd.Command{

@@ -15,9 +15,6 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// FOLDED pauses implements the pause commands. Package cli mounts it, and the jobs, queues and tenants commands share its flags. It
-// starts no goroutines.
-
 // PauseFlags are the flags that describe a pause.
 var PauseFlags = []flags.Flag{
 	flags.String("reason", "`TEXT` that records the reason for the pause").AllowEmpty().Sets("pause_reason"),

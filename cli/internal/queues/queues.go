@@ -1,4 +1,5 @@
-// Package queues implements the queues commands. Package cli mounts it. It starts no goroutines.
+// Package queues implements the queues, tenants and pause commands. Package cli mounts it, and package jobs shares the flags of a pause. It
+// starts no goroutines.
 package queues
 
 import (

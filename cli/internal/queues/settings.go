@@ -21,7 +21,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// FOLDED settings has the flags, update masks, pause actions and hints that packages queues and tenants share. It keeps no state.
+// This file has the flags, update masks, pause actions and hints that queues and tenants share.
 
 // Flags that queues and tenants share.
 var (

@@ -14,8 +14,6 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// FOLDED tenants implements the tenants commands. Package cli mounts it. It starts no goroutines.
-
 // TenantsCommand declares the tenants command.
 func TenantsCommand() *cmd.Command {
 	return &cmd.Command{

@@ -1,5 +1,5 @@
-// Package selection declares the flags with which commands select executions, and translates them into requests. Every such command
-// uses it, so that a filter means the same in all of them. It keeps no state.
+// Package selection declares the flags with which commands select executions, and translates them into requests. Every such command uses
+// it, so that a filter means the same in all of them. It also has the flags and output of bulk tasks. It keeps no state.
 package selection
 
 import (

@@ -13,8 +13,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// FOLDED tasks has the flags and output of commands that start a bulk task on the server. The command groups call it. It keeps no
-// state.
+// This file has the flags and output of commands that start a bulk task on the server.
 
 // RequestIDFlag names a task, so that it can be resumed.
 var RequestIDFlag = flags.String("request-id", "`ID` of the task; repeat the command with the same ID to see its progress (default: random)").Sets("request_id")

@@ -12,8 +12,8 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
-// FOLDED child runs servers as subprocesses of this binary, for the demo and the local cluster. Stop waits for a Server's process
-// and goroutine.
+// This file runs servers as subprocesses of this binary, for the demo and the local cluster. Stop waits for a Child's process and
+// goroutine.
 
 // Timeouts for a child server to start listening and to shut down.
 const (

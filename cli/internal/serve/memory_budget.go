@@ -7,8 +7,8 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 )
 
-// FOLDED memory divides the memory that a server process may use among its caches and the Go heap. `carillon serve` calls it once,
-// before the node starts. Its functions are safe for concurrent use.
+// This file divides the memory that a server process may use among its caches and the Go heap. `carillon serve` calls it once, before the
+// node starts.
 
 // minMemoryBudget and maxMemoryBudget bound the budget, in bytes.
 const (

@@ -17,7 +17,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/base/panics"
 )
 
-// FOLDED otlp exports a server's traces as the standard OpenTelemetry environment variables say. `carillon serve` calls Start once.
+// This file exports a server's traces as the standard OpenTelemetry environment variables say.
 
 // flushTimeout limits how long an unreachable collector delays the end of the process.
 const flushTimeout = 5 * time.Second

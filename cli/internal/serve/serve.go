@@ -1,5 +1,5 @@
 // Package serve implements the serve command, which builds a node's configuration from flags, the environment and a file. Package cli
-// mounts it, and package crontab embeds it. The command returns when the node has stopped.
+// mounts it, and package crontab embeds it. It also runs servers as child processes. The command returns when the node has stopped.
 package serve
 
 import (

@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// FOLDED errcopy describes the error of a durable step as JSON, so that package journal can answer errors.Is and errors.As in a replay
-// as it did in the first run. A Description is not safe for concurrent use.
+// This file describes the error of a durable step as JSON, so that a replay can answer errors.Is and errors.As as the first run did. An
+// errorDescription is not safe for concurrent use.
 
 const (
 	maxLinks        = 16

@@ -11,8 +11,8 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// FOLDED ownkey recognizes a create that would do nothing because the caller's own job has its unique key. No job would run after
-// that one has ended. Packages client and sqljobs call it. It keeps no state.
+// This file recognizes a create that would do nothing because the caller's own job has its unique key. No job would run after that one has
+// ended. Packages client and sqljobs call it.
 
 // JobRef is the job that the caller is running. It is empty if there is none.
 type JobRef struct{ Tenant, Queue, ID string }

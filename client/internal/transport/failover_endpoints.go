@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// FOLDED failover chooses the node that receives a client's calls. It tracks the address in use, each node's health and its API
-// revision. Package client calls it, and supplies the probes. Its types are safe for concurrent use.
+// The failover files choose the node that receives a client's calls. They track the address in use, and each node's health and version.
+// Package client supplies the probes.
 
 // Endpoints tracks which of a cluster's addresses is in use. The client uses one until
 // it is unavailable and then moves to the next. Unless it is at the leader, it periodically

@@ -1,5 +1,5 @@
-// Package transport carries the requests of package client to a node: it dials, chooses between HTTP/2 and HTTP/1.1, and explains the
-// failures of TLS and of proxies. Its types are safe for concurrent use.
+// Package transport carries the requests of package client to a node: it chooses the node, dials, chooses between HTTP/2 and HTTP/1.1, and
+// explains the failures of TLS and of proxies. Its types are safe for concurrent use.
 package transport
 
 import (

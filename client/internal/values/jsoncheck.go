@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 )
 
-// FOLDED jsoncheck finds what encoding/json would silently change in an argument or a result. Its functions are pure.
+// This file finds what encoding/json would silently change in an argument or a result.
 
 const (
 	// maxExact is the largest integer up to which a float64 holds all others.

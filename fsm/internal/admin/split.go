@@ -9,7 +9,7 @@ import (
 )
 
 // The log decides only whether a split is running, cancelled or sealed. Each replica copies the rows
-// at its own pace, outside the replicated state (see package split).
+// at its own pace, outside the replicated state (see package partition).
 //
 // A former coordinator's commands may arrive late and in any order. A cancellation therefore bars its
 // split permanently, so that at most one of CancelSplit and SealSplit ever succeeds for it.

@@ -1,6 +1,6 @@
 // Package txn holds what all parts of one fsm.Machine share: the log entry being applied, and the
 // timer and expiry indexes, whose callers decide what a due row means. Every write goes through
-// Tx.State, so a wrapper of that State sees all of them in order, as those of packages usage and tasks
+// Tx.State, so a wrapper of that State sees all of them in order, as those of packages permits and tasks
 // do. Nothing here is safe for concurrent use.
 package txn
 

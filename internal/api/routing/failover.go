@@ -7,10 +7,10 @@ import (
 	"sync"
 )
 
-// FOLDED failoverepoch defines the header that keeps clients away from a region's old home after a failover.
+// This file defines the header that keeps clients away from a region's old home after a failover.
 //
-// Once a cluster has failed over, its responses carry "CLUSTER_ID/EPOCH". A client sends back the highest epoch that it has seen, and
-// a node of the same cluster with a lower epoch refuses the call. Malformed values are ignored on both sides.
+// Once a cluster has failed over, its responses carry "CLUSTER_ID/EPOCH". A client sends back the highest epoch that it has seen, and a
+// node of the same cluster with a lower epoch refuses the call. Malformed values are ignored on both sides.
 
 // FailoverHeader is the name of the header, in requests and in responses.
 const FailoverHeader = "Carillon-Failover"

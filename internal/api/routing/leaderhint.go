@@ -1,5 +1,5 @@
-// Package routing defines the response headers with which a node reports who leads the shards. Clients use them to
-// choose the node that serves their calls without forwarding.
+// Package routing defines the response headers with which a node reports who leads the shards, and whether the cluster has failed over.
+// Clients use them to choose the node that serves their calls without forwarding, and to avoid an old home region.
 //
 // The headers name no address. A client may know a node by another address than its peers do, and must send its credentials only
 // to the addresses that it was given.

@@ -5,8 +5,6 @@ import (
 	"time"
 )
 
-// FOLDED grace lets a step in progress finish after its context has ended. The notifier and the outbox relay call it. It has no state.
-
 // WithGrace returns a context that ends period after parent does.
 func WithGrace(parent context.Context, period time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(parent))

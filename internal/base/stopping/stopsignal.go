@@ -1,5 +1,5 @@
-// Package stopping decides whether a subprocess was ended by the signal that is stopping its worker. Packages client and command
-// use it. Everything in it is safe for concurrent use.
+// Package stopping has the helpers for a graceful stop. It lets a step finish after its context has ended, and decides whether a subprocess
+// was ended by the signal that is stopping its worker. Everything in it is safe for concurrent use.
 //
 // Ctrl-C, dumb-init and systemd signal a worker and its subprocesses together. The worker cannot see the signals that a subprocess
 // receives, so it infers them from the exit status and from the time of the exit.

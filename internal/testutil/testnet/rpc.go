@@ -15,7 +15,7 @@ import (
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
-// FOLDED testrpc makes Connect clients and handlers for tests that call a server, or stand in for one, without the SDK.
+// This file makes Connect clients and handlers for tests that call a server, or stand in for one, without the SDK.
 
 // RPCClient returns a client for the server at url, which accepts responses of any size.
 func RPCClient(doer connecthttp.HTTPClient, url string, options ...connecthttp.Option) *connect.Client {

@@ -12,10 +12,10 @@ import (
 	"testing"
 )
 
-// FOLDED testbinary provides the carillon binary to tests that run it as a process.
+// This file provides the carillon binary to tests that run it as a process.
 //
-// make test builds the binary once for all packages and passes its absolute path in CARILLON_TEST_BINARY. Without that variable,
-// the first test that needs the binary builds it in a temporary directory, which the package's TestMain must remove:
+// make test builds the binary once for all packages and passes its absolute path in CARILLON_TEST_BINARY. Without that variable, the first
+// test that needs the binary builds it in a temporary directory, which the package's TestMain must remove:
 //
 //	func TestMain(m *testing.M) {
 //		defer RemoveBinaries()

@@ -16,8 +16,6 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
-// FOLDED testminio runs a MinIO server on loopback for the tests of backups on S3. Only tests import it.
-
 const user, password = "carillon", "carillon-test-password"
 
 // MinIO is a running MinIO with the bucket "backups".

@@ -1,5 +1,5 @@
-// Package testserver ties the processes of package launch to a test. They are killed when the test ends, and their output is logged if
-// it has failed. A package that calls Serve or ServeCluster needs the TestMain that testbinary describes. Parallel tests may call it.
+// Package testserver ties the processes of package launch to a test. They are killed when the test ends, and their output is logged if it
+// has failed. A package that calls Serve or ServeCluster needs the TestMain that binary.go describes. Parallel tests may call it.
 package testserver
 
 import (

@@ -11,8 +11,8 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// FOLDED enddate reads a schedule's end date as versions up to 0.5.0 did, so that the server and the command line can recognize a
-// request that such a version has accepted. Its function is safe for concurrent use.
+// This file reads a schedule's end date as versions up to 0.5.0 did, so that the server and the command line can recognize a request that
+// such a version has accepted.
 
 // FormerEndDate returns a copy of a schedule that ends with a day's last millisecond, in which it ends with that day's first. It
 // returns nil for a schedule that cannot have come from an end date.

@@ -5,8 +5,6 @@ import (
 	"strings"
 )
 
-// FOLDED shellword quotes the words of the commands that the server and the command line suggest. It has no state.
-
 // plain matches what no shell treats specially.
 var plain = regexp.MustCompile(`^[\w@%+:,./-][\w@%+:,./=~-]*$`)
 

@@ -1,5 +1,5 @@
-// Package usertext reads text files that people write, such as tokens, settings and jobs, whichever editor or
-// shell saved them. Its functions are safe for concurrent use, and its errors never quote a file's content.
+// Package usertext reads text files that people write, such as tokens, settings and jobs, whichever editor or shell saved them. It also
+// quotes words for a shell. Its functions are safe for concurrent use, and its errors never quote a file's content.
 package usertext
 
 import (

@@ -16,8 +16,8 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// FOLDED backupcheck checks the shards of a full backup or a continuous archive without a cluster, for carillon backup verify.
-// It also loads them for carillon backup undelete.
+// The check files check the shards of a full backup or a continuous archive without a cluster, for carillon backup verify. read.go loads
+// them for carillon backup undelete.
 //
 // check.Shard needs random access, so a shard is loaded into a temporary store on disk. That store is always encrypted, with a key that
 // exists only in memory, so that even a killed process leaves nothing readable behind. Calls are independent and may be concurrent.

@@ -14,8 +14,8 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// FOLDED replay rebuilds a shard from a continuous archive, in a store that is not running. Packages restore and backupcheck call
-// it. Different shards may be replayed concurrently, and its memory does not depend on their size.
+// This file rebuilds a shard from a continuous archive, in a store that is not running. Different shards may be replayed concurrently, and
+// the memory used does not depend on their size.
 
 const (
 	// replayEntryCost is how many rows of a base take about as long as one log entry. It weighs the two in reports of progress.

@@ -1,5 +1,5 @@
-// Package restore turns a full backup, or a point in a continuous archive, into the data directory of a new cluster, or of one of
-// its nodes. The shards are in quarantine until an operator releases them; see package quarantine.
+// Package restore turns a full backup, or a point in a continuous archive, into the data directory of a new cluster, or of one of its
+// nodes. The shards are in quarantine until an operator releases them. The package also checks and reads backups without restoring them.
 //
 // A restore runs offline and holds the directory's lock. Its source writes the shards: a full backup is partitioned again, and an
 // archive's shards are replayed concurrently and amended in place. The control plane and the store's identity follow. Memory grows

@@ -15,8 +15,8 @@ import (
 	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
-// FOLDED timecontrol serves the clock API, and advances the virtual clock of a development server. An advance moves from one due
-// time to the next, and waits at each until the node is idle. A Keeper is safe for concurrent use; advances run one at a time.
+// The clock files serve the clock API, and advance the virtual clock of a development server. An advance moves from one due time to the
+// next, and waits at each until the node is idle. A ClockKeeper is safe for concurrent use; advances run one at a time.
 
 // ClockKeeper serves the clock API, and adapts the node to its kind of clock. System and Virtual implement it.
 type ClockKeeper interface {

@@ -1,9 +1,8 @@
-// Package admin implements the operator's calls: cluster status, leadership transfers, draining and removing nodes, verifying
-// replicas, and rescuing a cluster from one disk.
+// Package admin implements the operator's calls: cluster status, leadership transfers, draining and removing nodes, verifying replicas,
+// setting regions, and the clock.
 //
 // Package node creates Status, Operator, Verifier and Checker, and sets their exported fields before any goroutine uses them. They
-// are then safe for concurrent use by the API handlers, peer requests and the metrics collector. Rescue works offline, on the data
-// directory of a stopped node, and is not safe for concurrent use.
+// are then safe for concurrent use by the API handlers, peer requests and the metrics collector.
 package admin
 
 import (

@@ -15,10 +15,10 @@ import (
 	"github.com/carillon-scheduler/carillon/shard"
 )
 
-// FOLDED region implements the operator's calls that set a cluster's regions and start a switchover. They only change the record in
-// the control plane; the controller of package control does the rest, with the help of Progress.
+// This file implements the operator's calls that set a cluster's regions and start a switchover. They only change the record in the control
+// plane; the controller of package control does the rest, with the help of RegionProgress.
 //
-// Package node creates one Operator, which is safe for concurrent use, and one Progress for the controller's goroutine.
+// Package node creates one RegionOperator, which is safe for concurrent use, and one RegionProgress for the controller's goroutine.
 
 // RegionPlane is the part of the control plane that an Operator uses.
 type RegionPlane interface {

@@ -1,6 +1,6 @@
-// Package admission decides whether a node accepts new work. It sheds the lowest priorities when jobs fire late or a queue's backlog
-// is too old, enforces the quotas of tenants, limits the intake of a node that is overrun, and rejects new work for the shards on a
-// nearly full disk. Accepted work is never dropped.
+// Package admission decides whether a node accepts new work. It sheds the lowest priorities when jobs fire late or a queue's backlog is too
+// old, enforces the quotas of tenants, limits the intake of a node that is overrun, and rejects new work for the shards on a nearly full
+// disk. It also limits the rate of calls. Accepted work is never dropped.
 //
 // Each node measures the shards that it leads and broadcasts the result, so any node can decide for any shard. A Controller is safe
 // for concurrent use.

@@ -2,10 +2,10 @@ package admission
 
 import "fmt"
 
-// FOLDED ratelimit limits the calls that one node serves for an address, an identity or a tenant, and raises alarms when one
-// caller causes a burst of denials or not-found responses. The API calls it through [access.Limiter] on every request.
+// A RateLimiter limits the calls that one node serves for an address, an identity or a tenant, and raises alarms when one caller causes a
+// burst of denials or not-found responses. The API calls it through [access.Limiter] on every request.
 //
-// All state is in memory, local to the node and bounded. A [Limiter] is safe for concurrent use.
+// All state is in memory, local to the node and bounded. A RateLimiter is safe for concurrent use.
 
 // maxRate is the highest limit that can be set, in calls per second.
 const maxRate = 10_000_000

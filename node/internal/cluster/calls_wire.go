@@ -12,12 +12,12 @@ import (
 	"time"
 )
 
-// FOLDED calls carries forwarded commands and polls between nodes on a connection of their own. Nearly every job needs such calls once
+// The calls files carry forwarded commands and polls between nodes on a connection of their own. Nearly every job needs such calls once
 // shards have several leaders, and as HTTP requests they cost more than the work that they ask for. Here, concurrent calls to one peer
 // share their writes and reads.
 //
-// The calls mean what they do over HTTP, which still serves them whenever there is no such connection, as with a node of an earlier
-// release. Package cluster creates the Pool and the Server, which are safe for concurrent use.
+// The calls mean what they do over HTTP, which still serves them whenever there is no such connection. The callPool and the callServer are
+// safe for concurrent use.
 
 const (
 	// headerBytes is the size of a frame's kind, id, argument and body length, which are big-endian.

@@ -1,6 +1,6 @@
-// Package datadir owns a node's data directory: its lock, format version, identity and encryption keys, its free space, and the
-// errors that tell an operator what to do when it fails. Package node opens the directory at startup. A rescue, a restore or the
-// encryption of existing data opens it while no node is running.
+// Package datadir owns a node's data directory: its lock, format version, identity and encryption keys, its free space and stalls, and the
+// errors that tell an operator what to do when it fails. Package node opens the directory at startup. A rescue, a restore or the encryption
+// of existing data opens it while no node is running.
 package datadir
 
 import (

@@ -11,10 +11,10 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 )
 
-// FOLDED diskspace watches the free space of the data directory's file system. It decides when the space is below the reserve,
-// so that admission control rejects new work, forecasts when that will happen, and raises the alarms about both.
+// A SpaceWatcher watches the free space of the data directory's file system. It decides when the space is below the reserve, so that
+// admission control rejects new work, forecasts when that will happen, and raises the alarms about both.
 //
-// Package node runs Watcher.Run and Reclaimer.Run, each on one goroutine. Watcher.Status is safe for concurrent use.
+// Package node runs SpaceWatcher.Run and Reclaimer.Run, each on one goroutine. SpaceWatcher.Status is safe for concurrent use.
 
 const (
 	// sampleEvery is how often the free space is read.

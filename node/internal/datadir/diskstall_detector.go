@@ -13,9 +13,9 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 )
 
-// FOLDED diskstall detects that the data directory's disk stalls, and raises the alarm "disk-stalled".
+// A StallDetector detects that the data directory's disk stalls, and raises the alarm "disk-stalled".
 //
-// Package node runs Detector.Run. Detector.StalledTime is safe for concurrent use.
+// Package node runs StallDetector.Run. StallDetector.StalledTime is safe for concurrent use.
 
 const (
 	probeEvery       = 2 * time.Second

@@ -12,11 +12,11 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// FOLDED standby keeps what a node needs when the home region is out of reach, and reports how far the standbys are behind.
+// The standby files keep what a node needs when the home region is out of reach, and report how far the standbys are behind.
 //
-// A Copier follows the regions record and saves a Copy of the control plane in the node's store. A Tracker measures the lag of this
-// node's replicas, and a Reporter exchanges it with the other nodes for the API, the metrics and the alarm. In a cluster without
-// regions, they only watch for the record.
+// A Copier follows the regions record and saves a ControlCopy of the control plane in the node's store. A StandbyTracker measures the lag
+// of this node's replicas, and a StandbyReporter exchanges it with the other nodes for the API, the metrics and the alarm. In a cluster
+// without regions, they only watch for the record.
 //
 // Package node calls the Run methods. All other methods are safe for concurrent use.
 

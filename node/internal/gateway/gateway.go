@@ -1,5 +1,5 @@
-// Package gateway is the one path from a request to its shard. Every command and read goes through the router of package route, and
-// every claim through its poller, on a single node as in a cluster. The API handlers and the background loops call it concurrently.
+// Package gateway is the one path from a request to its shard. Every command and read goes through the router of package route, on a single
+// node as in a cluster. It also wakes the calls that wait for a result. The API handlers and the background loops call it concurrently.
 package gateway
 
 import (

@@ -17,9 +17,9 @@ import (
 	"github.com/carillon-scheduler/carillon/shard/eventlog"
 )
 
-// FOLDED resultwait wakes the calls that wait for a job's result. If this node has no replica of the job's shard, it forwards the wait to
-// the leader, and it serves the waits that other nodes forward. Package node connects it to the replicas and to the API. Everything in it
-// is safe for concurrent use.
+// This file wakes the calls that wait for a job's result. If this node has no replica of the job's shard, it forwards the wait to the
+// leader, and it serves the waits that other nodes forward. Package node connects it to the replicas and to the API. Everything in it is
+// safe for concurrent use.
 
 // maxWaitMessageBytes is enough for the longest ids.
 const maxWaitMessageBytes = 4 << 10

@@ -10,10 +10,10 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 )
 
-// FOLDED quarantine is a leader's part in the quarantine of restored shards. The state machine refuses to fire anything in such a
-// shard. This package keeps the node from trying, and carries out the release once an operator has begun it.
+// The quarantine files are a leader's part in the quarantine of restored shards. The state machine refuses to fire anything in such a
+// shard. They keep the node from trying, and carry out the release once an operator has begun it.
 //
-// The replica loop calls the Gate, which never blocks. Releaser.Run and Awaited.Run are the only goroutines.
+// The replica loop calls the QuarantineGate, which never blocks. QuarantineReleaser.Run and QuarantineAwaited.Run are the only goroutines.
 
 // QuarantineGate tracks which of the shards that this node leads are in quarantine, and raises an alarm while there are any. It is safe for
 // concurrent use.

@@ -1,5 +1,6 @@
-// Package hosted gives access to the shard replicas on this node, and holds the map from jobs to shards. The router and the
-// background loops use it to propose commands and read rows locally. Its methods are safe for concurrent use.
+// Package hosted gives access to the shard replicas on this node, and holds the map from jobs to shards. The router and the background
+// loops use it to propose commands and read rows locally. It also keeps restored shards from firing. Its methods are safe for concurrent
+// use.
 package hosted
 
 import (

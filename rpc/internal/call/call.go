@@ -1,5 +1,6 @@
-// Package call holds what a handler knows about its request apart from the message, and what it adds to the response: the request
-// id, the caller's name and warnings. The transport puts a Call into the context, and only the request's goroutine may use it.
+// Package call holds what a handler knows about its request apart from the message, and what it adds to the response: the request id, the
+// caller's name and warnings. The transport puts a Call into the context, and only the request's goroutine may use it. The package also
+// divides a node's memory and slots among the calls.
 package call
 
 import (

@@ -8,8 +8,8 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
-// FOLDED capacity divides what the calls on a node share among the callers: memory for requests, and slots for waiting calls and
-// expensive work. The transport and the guard use it. Its types are safe for concurrent use.
+// The capacity files divide what the calls on a node share among the callers: memory for requests, and slots for waiting calls and
+// expensive work. The transport and the guard use them. Their types are safe for concurrent use.
 
 const (
 	// ShedLag is how far behind the minimum transfer rate a caller must be to lose its memory to any other request.

@@ -1,6 +1,6 @@
-// Package propose sends the services' commands to shards. It splits batches, turns the state machine's rejections into errors,
-// waits for bulk tasks, and refuses features that a shard's level does not have yet. Client and LevelGate are safe for concurrent
-// use.
+// Package propose sends the services' commands to shards. It derives their ids and hashes, splits batches, turns the state machine's
+// rejections into errors, waits for bulk tasks, and refuses features that a shard's level does not have yet. Client and LevelGate are safe
+// for concurrent use.
 package propose
 
 import (

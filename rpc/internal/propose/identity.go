@@ -15,8 +15,7 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
 
-// FOLDED ident derives the ids and request hashes that make retries idempotent. They are stored, so their derivation must never
-// change.
+// This file derives the ids and request hashes that make retries idempotent. They are stored, so their derivation must never change.
 
 // NewID returns a random id.
 func NewID() string {

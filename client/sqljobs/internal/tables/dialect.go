@@ -1,5 +1,5 @@
-// Package tables holds the tables' definitions and the SQL that differs between databases. Packages sqljobs and pgxjobs use it.
-// Its values are never modified.
+// Package tables holds the tables' definitions, the SQL that differs between databases, and the logic of Once. Packages sqljobs and pgxjobs
+// use it. It is safe for concurrent use.
 //
 // Times are stored as milliseconds since 1970, which every driver reads in the same way whatever its session's time zone.
 package tables

@@ -11,8 +11,8 @@ import (
 	"github.com/carillon-scheduler/carillon/client/internal/journal"
 )
 
-// FOLDED once commits a function's database changes at most once for an id. Packages sqljobs and pgxjobs adapt it to their drivers.
-// It is safe for concurrent use.
+// This file commits a function's database changes at most once for an id. Packages sqljobs and pgxjobs adapt it to their drivers. It is
+// safe for concurrent use.
 
 const (
 	maxIDBytes = 512

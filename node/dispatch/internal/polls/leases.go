@@ -12,7 +12,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// FOLDED leases finds the active leases of a claim, so that a retry gets them again, and queues undelivered leases for release.
+// This file finds the active leases of a claim, so that a retry gets them again, and queues undelivered leases for release.
 //
 // The caller holds the dispatcher's lock, except in the functions that read rows.
 

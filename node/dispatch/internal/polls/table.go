@@ -1,4 +1,5 @@
-// Package polls holds the waiting polls, matches them with the work that package ready offers, and decides which other nodes get hints.
+// Package polls holds the waiting polls, matches them with the work that package ready offers, and decides which other nodes get hints. It
+// also finds the active leases of a claim.
 //
 // The leases that a round may grant are reserved in each poll until the result arrives, so a poll never gets more than it requested.
 //

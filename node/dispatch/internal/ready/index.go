@@ -7,7 +7,7 @@
 // Applied entries and due timers change the tree through a Shard. Three parts of the Index work on it:
 //
 //   - The Picker takes executions for claims.
-//   - The Loader decides which rows to read next and which to evict. Package scan reads them.
+//   - The Loader decides which rows to read next and which to evict. The code in scan.go reads them.
 //   - The Limiter withdraws what a limit throttles.
 //
 // The caller holds the dispatcher's lock. Only ReadSettings, which does not use the index, reads storage.

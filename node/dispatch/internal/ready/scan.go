@@ -13,10 +13,10 @@ import (
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 )
 
-// FOLDED scan reads a shard's ready rows for package ready, which decides what to read and merges the results into its index.
+// This file reads a shard's ready rows. The Loader decides what to read, and merges the results into the index.
 //
-// A request holds everything that the reading needs to know about the index, so the loader runs it without the dispatcher's lock. The
-// package keeps no state, and a request is for one goroutine at a time.
+// A request holds everything that the reading needs to know about the index, so the loader runs it without the dispatcher's lock. A request
+// is for one goroutine at a time.
 
 const (
 	// maxReads bounds the rows that each phase reads. seekRows is the number of rows that it skips before it seeks instead, which is about

@@ -9,7 +9,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// FOLDED tally counts executions by tenant and fairness key, for the dispatcher's statistics. It has no clock and no lock.
+// This file counts executions by tenant and fairness key, for the dispatcher's statistics.
 
 const (
 	// maxTallyEntries bounds the number of entries in a tally.

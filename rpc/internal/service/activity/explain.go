@@ -15,11 +15,11 @@ import (
 	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
-// FOLDED explain puts into words why a job is waiting or did not run, and chooses the command that changes that. Package
-// activity reads the facts and calls it. It does no I/O, and takes the time as an argument.
+// The explain files put into words why a job is waiting or did not run, and choose the command that changes that. The service reads the
+// facts and calls them. They do no I/O, and take the time as an argument.
 //
-// A message never quotes a payload or an error, and never counts the work of other tenants. It can therefore go to anyone who may
-// read the job, except where Input.MayRead is consulted.
+// A message never quotes a payload or an error, and never counts the work of other tenants. It can therefore go to anyone who may read the
+// job, except where explainInput.MayRead is consulted.
 
 // explainInput is what is known about a job.
 type explainInput struct {

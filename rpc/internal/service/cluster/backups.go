@@ -12,7 +12,7 @@ import (
 	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
-// FOLDED backups implements BackupService: it exports shards and control records page by page, and records finished backups.
+// This file implements BackupService: it exports shards and control records page by page, and records finished backups.
 
 // Backups has a method for each call. It is safe for concurrent use.
 type Backups struct {

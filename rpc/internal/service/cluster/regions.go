@@ -9,7 +9,7 @@ import (
 	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
-// FOLDED regions implements RegionService: it reports and sets the home and standby regions, and moves the home.
+// This file implements RegionService: it reports and sets the home and standby regions, and moves the home.
 
 // Regions has a method for each call. It is safe for concurrent use.
 type Regions struct {

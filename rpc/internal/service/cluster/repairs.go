@@ -15,7 +15,7 @@ import (
 	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
-// FOLDED repairs implements RepairService: it plans and applies repairs of what a verification has found.
+// This file implements RepairService: it plans and applies repairs of what a verification has found.
 
 // Repairs has a method for each call. It is safe for concurrent use.
 type Repairs struct{ Repairer backend.Repairer }

@@ -26,7 +26,7 @@ import (
 	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
-// FOLDED restores implements RestoreService. It only begins a release; each shard's leader carries it out.
+// This file implements RestoreService. It only begins a release; each shard's leader carries it out.
 
 const (
 	// releaseWait is how long ReleaseQuarantine waits for the release to finish, and releasePoll how often it checks.

@@ -1,4 +1,5 @@
-// Package cluster implements ClusterService: status, operator commands, verification and the virtual clock.
+// Package cluster implements ClusterService: status, operator commands, verification and the virtual clock. It also implements the services
+// for backups, restores, undeletes, repairs, splits and regions.
 package cluster
 
 import (

@@ -11,7 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
-// FOLDED splits implements SplitService: it starts, cancels and reports the division of a shard, and configures automatic splits.
+// This file implements SplitService: it starts, cancels and reports the division of a shard, and configures automatic splits.
 
 const minNewNodeDelay, maxNewNodeDelay = time.Second, 30 * 24 * time.Hour
 

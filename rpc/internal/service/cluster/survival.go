@@ -8,8 +8,8 @@ import (
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// FOLDED survival works out from a cluster's status which failures it would survive now. ClusterService calls it. Whatever the
-// status does not show counts as a gap. The functions are pure.
+// The survival files work out from a cluster's status which failures it would survive now. Whatever the status does not show counts as a
+// gap. The functions are pure.
 
 // assessSurvival returns a result for each v1.FailureScope, in order. controlVoters is the number of the control plane's voters, or 0 if
 // unknown. The status lacks it, because unreachable nodes do not report their roles.

@@ -21,7 +21,7 @@ import (
 	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
-// FOLDED undeletes implements UndeleteService. The state machine validates the jobs and decides what happens to each.
+// This file implements UndeleteService. The state machine validates the jobs and decides what happens to each.
 
 // concurrentShards is how many shards one call works on at a time.
 const concurrentShards = 8

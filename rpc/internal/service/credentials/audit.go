@@ -13,7 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
-// FOLDED audit implements AuditService: it lists audit records.
+// This file implements AuditService: it lists audit records.
 
 const (
 	// maxAuditFilterBytes is the length of the longest stored target, plus a final "*".

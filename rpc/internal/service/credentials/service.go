@@ -1,4 +1,5 @@
-// Package credentials implements AccessService. It uses the real clock, because a virtual one must not extend or end a credential.
+// Package credentials implements AccessService and AuditService. It uses the real clock, because a virtual one must not extend or end a
+// credential.
 package credentials
 
 import (

@@ -22,8 +22,7 @@ import (
 	"github.com/carillon-scheduler/carillon/shard/reads"
 )
 
-// FOLDED backlog implements BacklogService: it retries executions early, cancels executions or deletes jobs by filter, and
-// groups failures.
+// This file implements BacklogService: it retries executions early, cancels executions or deletes jobs by filter, and groups failures.
 
 // filterTaskWait is how long a call waits for a task by filter. It is short so that callers can show progress.
 const filterTaskWait = 2 * time.Second

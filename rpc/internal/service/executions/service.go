@@ -1,5 +1,5 @@
-// Package executions implements ExecutionService: it reads and cancels executions, and requeues or purges dead letters.
-// It also has the calls of JournalService that read journals and send signals.
+// Package executions implements ExecutionService: it reads and cancels executions, and requeues or purges dead letters. It also has
+// BacklogService, and the calls of JournalService that read journals and send signals.
 package executions
 
 import (

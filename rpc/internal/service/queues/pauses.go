@@ -22,7 +22,7 @@ import (
 	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
-// FOLDED pauses implements PauseService: it manages the rules that pause jobs by label.
+// This file implements PauseService: it manages the rules that pause jobs by label.
 
 // Pauses has a method for each call. It is safe for concurrent use.
 type Pauses struct {

@@ -1,4 +1,5 @@
-// Package queues implements QueueService: it manages the settings of queues and reports their backlog.
+// Package queues implements QueueService: it manages the settings of queues and reports their backlog. It also implements TenantService and
+// PauseService.
 package queues
 
 import (

@@ -20,7 +20,7 @@ import (
 	"github.com/carillon-scheduler/carillon/shard/backend"
 )
 
-// FOLDED tenants implements TenantService: it manages the settings of tenants and reports their quota usage.
+// This file implements TenantService: it manages the settings of tenants and reports their quota usage.
 
 // Tenants has a method for each call. It is safe for concurrent use.
 type Tenants struct {

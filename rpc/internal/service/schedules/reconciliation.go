@@ -17,7 +17,7 @@ import (
 	"github.com/carillon-scheduler/carillon/shard/reconcile"
 )
 
-// FOLDED reconciliation implements ReconcileService: it compares schedules with their recorded outcomes.
+// This file implements ReconcileService: it compares schedules with their recorded outcomes.
 
 const (
 	defaultStuckAfter = 5 * time.Minute

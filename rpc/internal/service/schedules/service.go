@@ -1,4 +1,5 @@
-// Package schedules implements ScheduleService: it previews schedules and lists the effects of time zone updates.
+// Package schedules implements ScheduleService: it previews schedules and lists the effects of time zone updates. It also implements
+// ReconcileService.
 package schedules
 
 import (

@@ -1,3 +1,5 @@
+// Package rescue rebuilds a cluster from the disk of one node, for carillon cluster rescue. It works offline, on the data directory of
+// a stopped node, and is not safe for concurrent use.
 package rescue
 
 import (

@@ -16,7 +16,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/node"
+	"github.com/carillon-scheduler/carillon/node/backup/restore"
 )
 
 // planFlags returns the flags of a restore onto several nodes.
@@ -182,8 +182,12 @@ func restorePart(c *cli.Context, print *output.Printer) error {
 	}
 	report := restoredPart{restoredBackup{Data: c.String("data"), BackupID: plan.History, RecoveryPoint: plan.Time}, plan.ID(), own.Name}
 	if len(own.Shards) > 0 {
+		source, err := restore.Part(point, plan, own.Name)
+		if err != nil {
+			return err
+		}
 		progress := newPercentage(print.Notices, "restoring")
-		report.RestoreResult, err = node.RestorePart(c.Context, point, plan, own.Name, restoreOptions(c, print, progress.set))
+		report.Result, err = restore.Run(c.Context, source, restoreOptions(c, print, progress.set))
 		progress.bar.Clear()
 		if err != nil {
 			return exit.WithProgress(err, "%d%% was restored; run the command again before starting a node on the directory", progress.shown)
@@ -203,7 +207,7 @@ func restorePart(c *cli.Context, print *output.Printer) error {
 }
 
 // findPointOfPlan opens the plan's archive, at --from if that is set, and checks that the plan fits it.
-func findPointOfPlan(c *cli.Context, plan archive.RestorePlan) (*node.RestorePoint, error) {
+func findPointOfPlan(c *cli.Context, plan archive.RestorePlan) (*restore.Point, error) {
 	if !c.IsSet("from") && plan.Location == "" {
 		return nil, exit.Usagef(c, "--from is required, because the plan has no location")
 	}

@@ -20,7 +20,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/internal/text/statename"
 	"github.com/carillon-scheduler/carillon/internal/text/userinput"
-	"github.com/carillon-scheduler/carillon/node"
+	"github.com/carillon-scheduler/carillon/node/backup/restore"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -68,26 +68,27 @@ type restoredBackup struct {
 	Data          string    `json:"data"`
 	BackupID      string    `json:"backupId"`
 	RecoveryPoint time.Time `json:"recoveryPoint"`
-	node.RestoreResult
+	restore.Result
 	Seconds float64 `json:"seconds"`
 }
 
 func restoreBackup(c *cli.Context, print *output.Printer) error {
 	began := time.Now()
-	if shards := c.Int("shards"); c.IsSet("shards") && (shards < 1 || shards > node.MaxRestoredShards) {
-		return exit.Usagef(c, "--shards must be between 1 and %d; is %d", node.MaxRestoredShards, shards)
+	if shards := c.Int("shards"); c.IsSet("shards") && (shards < 1 || shards > restore.MaxShards) {
+		return exit.Usagef(c, "--shards must be between 1 and %d; is %d", restore.MaxShards, shards)
 	}
-	restore, restored, err := openRestorable(c)
+	source, err := openRestorable(c)
 	if err != nil {
 		return err
 	}
 	progress := newPercentage(print.Notices, "restoring")
-	result, err := restore(restoreOptions(c, print, progress.set))
+	result, err := restore.Run(c.Context, source, restoreOptions(c, print, progress.set))
 	progress.bar.Clear()
 	if err != nil {
 		return exit.WithProgress(err, "%d%% was restored; run the command again before starting a node on the directory", progress.shown)
 	}
 	took := time.Since(began).Round(time.Millisecond)
+	restored := source.Description()
 	report := restoredBackup{c.String("data"), restored.ID, restored.Time, result, took.Seconds()}
 	if err := print.Report(report, append(report.table(), []string{"duration", cell.Rounded(took)})); err != nil {
 		return err
@@ -95,50 +96,46 @@ func restoreBackup(c *cli.Context, print *output.Printer) error {
 	return explainRestore(print.Notices, report)
 }
 
-func restoreOptions(c *cli.Context, print *output.Printer, progress func(done, total uint64)) node.RestoreOptions {
-	return node.RestoreOptions{
+func restoreOptions(c *cli.Context, print *output.Printer, progress func(done, total uint64)) restore.Options {
+	return restore.Options{
 		DataDir: c.String("data"), Shards: c.Int("shards"),
 		EncryptionKeyFile: c.String("data-encryption-key-file"), AllowUnencrypted: c.Bool("allow-unencrypted"),
 		Logger: print.Logger(slog.LevelWarn), Exit: os.Exit, Progress: progress,
 	}
 }
 
-// openRestorable opens the source that the flags name, and checks that the key decrypts it. It returns the function that restores it.
-func openRestorable(c *cli.Context) (restore func(node.RestoreOptions) (node.RestoreResult, error), _ archive.Description, err error) {
+// openRestorable opens the source that the flags name, and checks that the key decrypts it.
+func openRestorable(c *cli.Context) (restore.Source, error) {
 	keys, err := backupKeys(c)
 	if err != nil {
-		return nil, archive.Description{}, err
+		return nil, err
 	}
 	full, continuous, err := openSource(c, keys)
 	if err != nil {
-		return nil, archive.Description{}, err
+		return nil, err
 	}
 	if full != nil {
-		restore = func(o node.RestoreOptions) (node.RestoreResult, error) { return node.Restore(c.Context, full, o) }
-		return restore, full.Description(), full.CheckKey(c.Context)
+		return restore.Full(full), full.CheckKey(c.Context)
 	}
 	point, err := findRestorePoint(c, continuous)
 	if err != nil {
-		return nil, archive.Description{}, err
+		return nil, err
 	}
 	if c.IsSet("shards") {
 		output.NoticesOf(c).Warnf("--shards drops the events; leave it out to keep them and the consumers' positions")
 	}
-	restore = func(o node.RestoreOptions) (node.RestoreResult, error) {
-		return node.RestoreArchive(c.Context, point, o)
-	}
-	return restore, point.Description(), nil
+	return point, nil
 }
 
 // findRestorePoint reads --at and --history, and checks that the key decrypts the archive. Writing a plan needs no key.
-func findRestorePoint(c *cli.Context, continuous *archive.Continuous) (*node.RestorePoint, error) {
-	request := node.RestoreRequest{Archive: continuous, History: c.String("history"), At: c.String("at"), Warnf: output.NoticesOf(c).Warnf}
+func findRestorePoint(c *cli.Context, continuous *archive.Continuous) (*restore.Point, error) {
+	request := restore.Request{Archive: continuous, History: c.String("history"), At: c.String("at"), Warnf: output.NoticesOf(c).Warnf}
 	var err error
 	if request.Time, err = readRestoreTime(c); err != nil {
 		return nil, err
 	}
-	point, err := node.FindRestorePoint(c.Context, request, c.String("data"))
-	if errors.Is(err, node.ErrAmbiguousHistory) {
+	point, err := restore.Find(c.Context, request, c.String("data"))
+	if errors.Is(err, restore.ErrAmbiguousHistory) {
 		return nil, exit.Usagef(c, "%s", err)
 	} else if err != nil {
 		return nil, err

@@ -19,7 +19,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/node"
+	"github.com/carillon-scheduler/carillon/node/backup/restore"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -83,7 +83,7 @@ func undelete(ctx context.Context, c *cmd.Call) error {
 	progress := newPercentage(c.Print.Notices, "reading")
 	clearProgress := sync.OnceFunc(func() { progress.bar.Clear() })
 	defer clearProgress()
-	options := node.BackupReadOptions{TempDir: c.String("temp-dir"), OnFatal: exitOnStoreFailure(c.Print.Notices), Progress: progress.set}
+	options := restore.ReadOptions{TempDir: c.String("temp-dir"), OnFatal: exitOnStoreFailure(c.Print.Notices), Progress: progress.set}
 	return read(options, func(shards []undo.Shard) error {
 		clearProgress()
 		report := &undeleteReport{RecoveryPoint: source.Description().Time, Tenant: c.Tenant}
@@ -119,7 +119,7 @@ func confirmOtherCluster(ctx context.Context, c *cmd.Call, backupCluster string,
 	return flags.Confirm(ctx, c.App.Reader, c.Print.Err, "Type yes to copy the other cluster's jobs into this one: ", "yes")
 }
 
-type readShards func(node.BackupReadOptions, func([]undo.Shard) error) error
+type readShards func(restore.ReadOptions, func([]undo.Shard) error) error
 
 // describedSource is a full backup, or a point in an archive.
 type describedSource interface {
@@ -138,16 +138,16 @@ func openReadable(ctx context.Context, c *cmd.Call) (readShards, describedSource
 		return nil, nil, err
 	}
 	if full != nil {
-		return func(o node.BackupReadOptions, use func([]undo.Shard) error) error {
-			return node.ReadBackup(ctx, full, o, use)
+		return func(o restore.ReadOptions, use func([]undo.Shard) error) error {
+			return restore.ReadFull(ctx, full, o, use)
 		}, full, full.CheckKey(ctx)
 	}
 	point, err := findRestorePoint(c.Context, continuous)
 	if err != nil {
 		return nil, nil, err
 	}
-	return func(o node.BackupReadOptions, use func([]undo.Shard) error) error {
-		return node.ReadArchive(ctx, point, o, use)
+	return func(o restore.ReadOptions, use func([]undo.Shard) error) error {
+		return restore.ReadPoint(ctx, point, o, use)
 	}, point, nil
 }
 

@@ -17,7 +17,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/node"
+	"github.com/carillon-scheduler/carillon/node/backup/restore"
 )
 
 // maxListedProblems is how many problems backup verify lists for one file. It counts all of them.
@@ -146,7 +146,7 @@ func verifyContent(ctx context.Context, print output.Notices, reader *archive.Re
 		progress.Describef("verifying shard %d of %d", i+1, len(manifest.Shards))
 		var problems []backupProblem
 		count := 0
-		err := node.CheckBackup(ctx, countingSource{reader, progress}, shard, node.BackupCheckOptions{
+		err := restore.CheckShard(ctx, countingSource{reader, progress}, shard, restore.CheckOptions{
 			TempDir: tempDir,
 			OnFatal: exitOnStoreFailure(print),
 			OnViolation: func(rule string, key []byte, detail string) {

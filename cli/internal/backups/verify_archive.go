@@ -15,7 +15,7 @@ import (
 	"github.com/carillon-scheduler/carillon/backup/archive"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/node"
+	"github.com/carillon-scheduler/carillon/node/backup/restore"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -100,9 +100,9 @@ func verifyHistory(c *cli.Context, print output.Notices, h *archive.History, rep
 	}
 	progress, perObject := newPercentage(print, "replaying"), map[string]int{}
 	defer progress.bar.Clear()
-	return node.CheckArchive(c.Context, catalog, node.ArchiveCheckOptions{
+	return restore.CheckArchive(c.Context, catalog, restore.ArchiveCheckOptions{
 		TempDir: c.String("temp-dir"), OnFatal: exitOnStoreFailure(print), Progress: progress.set,
-		OnFinding: func(f node.ArchiveFinding) {
+		OnFinding: func(f restore.ArchiveFinding) {
 			problem := backupProblem{File: f.Object, Rule: f.Rule, Detail: f.Detail}
 			if f.IsDamage {
 				report.Histories[at].isDamaged = true

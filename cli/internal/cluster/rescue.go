@@ -15,7 +15,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/node"
+	"github.com/carillon-scheduler/carillon/node/rescue"
 )
 
 // rescueCommand returns the last-resort recovery command. It works directly on a data directory, without a server.
@@ -39,7 +39,7 @@ func rescueCommand() *cmd.Command {
 		Action: cmd.Offline(func(c *cli.Context, print *output.Printer) (err error) {
 			// Of what the databases say only errors are of interest: that other nodes are not there is known.
 			logger := print.Logger(slog.LevelError)
-			rescue, err := node.OpenRescue(c.Context, c.String("data"), c.String("encryption-key-file"), logger, os.Exit)
+			rescue, err := rescue.Open(c.Context, c.String("data"), c.String("encryption-key-file"), logger, os.Exit)
 			if err != nil {
 				return err
 			}
@@ -49,7 +49,7 @@ func rescueCommand() *cmd.Command {
 	}
 }
 
-func runRescue(c *cli.Context, print *output.Printer, rescue *node.Rescue) error {
+func runRescue(c *cli.Context, print *output.Printer, rescue *rescue.Rescue) error {
 	if err := print.Report(rescue.Found, rescueBlocks(rescue.Found)...); err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func runRescue(c *cli.Context, print *output.Printer, rescue *node.Rescue) error
 		rescue.Found.Node)
 }
 
-func rescueWarning(f node.RescueFindings) string {
+func rescueWarning(f rescue.Findings) string {
 	var names []string
 	for _, s := range f.Others {
 		names = append(names, output.Escape(s.Node))
@@ -91,7 +91,7 @@ func confirmRescue(ctx context.Context, stdin io.Reader, stderr io.Writer, name 
 	return flags.Confirm(ctx, stdin, stderr, fmt.Sprintf("To continue, type the name of the surviving node (%s): ", name), name)
 }
 
-func rescueBlocks(f node.RescueFindings) [][][]string {
+func rescueBlocks(f rescue.Findings) [][][]string {
 	begun := "no"
 	if f.Begun {
 		begun = "yes, and not ended"

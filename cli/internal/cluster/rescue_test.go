@@ -11,17 +11,17 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/node"
+	"github.com/carillon-scheduler/carillon/node/rescue"
 )
 
 // What a rescue has found is a table for people and a document for programs.
 func TestWhatARescueHasFound(t *testing.T) {
-	found := node.RescueFindings{
+	found := rescue.Findings{
 		Cluster: "c", Node: "n3", Store: "s3", Begun: true,
-		Others: []node.RescueStore{
+		Others: []rescue.Store{
 			{Node: "n1", Store: "s1", Address: "127.0.0.1:1", Control: true}, {Node: "n4", Store: "s4", Address: "127.0.0.1:4"},
 		},
-		Shards: []node.RescueShard{
+		Shards: []rescue.Shard{
 			{Shard: 1, Replica: 3, Voters: []string{"n1", "n2", "n3"}, LogEnd: 90, Commit: 80, Applied: 70},
 			{Shard: 2, Lost: "it has no replica here"},
 		},
@@ -50,7 +50,7 @@ SHARD  REPLICA  VOTERS    LOG END  COMMIT  APPLIED  RESCUE
 	if err := (&output.Printer{Out: &out, JSON: true}).Report(found, rescueBlocks(found)...); err != nil {
 		t.Fatal(err)
 	}
-	var back node.RescueFindings
+	var back rescue.Findings
 	if err := json.Unmarshal(out.Bytes(), &back); err != nil || !reflect.DeepEqual(back, found) {
 		t.Errorf("%v: %s", err, &out)
 	}

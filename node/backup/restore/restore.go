@@ -31,6 +31,7 @@ const maxClockLag = time.Minute
 
 // Options configure a restore.
 type Options struct {
+	// DataDir must be missing, be empty, or hold an unfinished restore.
 	DataDir string
 	// Shards is the number of shards of the new cluster. The default is that of the backup. Setting it turns automatic splits off.
 	Shards int
@@ -38,7 +39,7 @@ type Options struct {
 	EncryptionKeyFile string
 	// AllowUnencrypted restores a cluster that was encrypted at rest although EncryptionKeyFile is not set.
 	AllowUnencrypted bool
-	// Progress is required. It is called often, but not concurrently, with how many of total steps are done.
+	// Progress, if set, is called often, but not concurrently, with how many of total steps are done.
 	Progress func(done, total uint64)
 	// Logger is required.
 	Logger *slog.Logger
@@ -89,8 +90,17 @@ type Source interface {
 	archiveTarget() control.ArchiveTarget
 }
 
+// MaxShards limits Options.Shards.
+const MaxShards = 1024
+
 // Run restores source into options.DataDir. If it fails, no node starts on the directory, and Run may be called for it again.
 func Run(ctx context.Context, source Source, options Options) (_ Result, err error) {
+	if options.Shards < 0 || options.Shards > MaxShards {
+		return Result{}, fmt.Errorf("shards: must be between 1 and %d, got %d", MaxShards, options.Shards)
+	}
+	if options.Progress == nil {
+		options.Progress = func(_, _ uint64) {}
+	}
 	r := &restorer{Options: options, source: source, backup: source.Description()}
 	r.fatal = (&datadir.Terminator{Logger: r.Logger, Exit: r.Exit, Remedy: "restore to another disk"}).StorageFailed
 	if now := time.Now(); r.backup.Time.Sub(now) > maxClockLag {

@@ -132,7 +132,7 @@ test-kubernetes: test-binary $(RELEASE_BINARY) ## Try the Helm chart against a K
 test-race: test-race-libraries test-race-commands ## Run the tests of concurrent packages under the race detector (needs a C compiler)
 
 test-race-libraries: test-binary
-	$(RACE_TEST) -p 3 $(call concurrent,client command internal node notify relay rpc schedule store)
+	$(RACE_TEST) -p 3 $(call concurrent,backup client console control cron internal node notify rpc shard store)
 	$(RACE_TEST) -run Concurrent ./cron
 	$(WITH_CGO) $(GO_TEST) -short $(ALSO_WITHOUT_RACE)
 
@@ -244,15 +244,15 @@ PRETTIER = xargs typescript/node_modules/.bin/prettier
 .PHONY: lint-width lint-ts-format fmt-ts
 lint-width: ## Check that new source files have no line of more than 140 columns
 	@$(call sources,'*.go' '*.proto' '*.ts' '*.js' ':!*.pb.go' ':!*.connect.go') | LC_ALL=C.UTF-8 xargs grep -lE '.{141}' | \
-	  .ci/allow-old-files .ci/exempt/long-lines 824 'has a line of more than 140 columns'
+	  .ci/allow-old-files .ci/exempt/long-lines 788 'has a line of more than 140 columns'
 
 lint-ts-format: typescript/node_modules ## Check that new TypeScript files are formatted with Prettier
 	@$(call sources,'*.ts') | $(PRETTIER) --list-different --ignore-path /dev/null | \
 	  .ci/allow-old-files .prettierignore 70 'is not formatted: run make fmt-ts'
 
 lint-python: ## Run ruff and mypy on the Python SDK and its program for test-sdks
-	cd python && ruff check --no-cache --config pyproject.toml . ../integration/sdk ../bench/sdk
-	cd python && ruff format --no-cache --config pyproject.toml --diff . ../integration/sdk ../bench/sdk
+	cd python && ruff check --no-cache --config pyproject.toml . ../integration/sdk ../integration/bench/sdk
+	cd python && ruff format --no-cache --config pyproject.toml --diff . ../integration/sdk ../integration/bench/sdk
 	ruff check --no-cache examples/django examples/fastapi
 	ruff format --no-cache --diff examples/django examples/fastapi
 	cd python && mypy --cache-dir /dev/null

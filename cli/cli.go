@@ -5,6 +5,8 @@
 //
 // This package assembles the command tree, and has a few small commands. Each larger group is a package under internal, and
 // internal/cmd explains how to declare a command.
+//
+// The package is not stable: any release may change it.
 package cli
 
 import (

@@ -19,4 +19,6 @@
 //	data-withheld      In a refreshed element, a placeholder that gives way to the earlier element with its id; see caller.
 //	data-preview=NAME  While the user edits the enclosing form, it is posted to NAME, which replies with r.renderFragment.
 //	data-submit        A control submits its form when it changes.
+//
+// The package is not stable: any release may change it.
 package console

@@ -17,6 +17,8 @@
 //
 // The Run and Watch methods block until their context ends. Campaign blocks until it wins or its context ends. Every
 // other method that takes a context is a request that ends with it, and is safe for concurrent use.
+//
+// The package is not stable: any release may change it.
 package control
 
 import (

@@ -23,6 +23,8 @@
 // and by the shard leader's expander, which computes upcoming occurrences. The state
 // machine does not use it, because replaying a log must always give the same result
 // and time zone data changes. See docs/guides/schedules.md for the syntax and rules.
+//
+// The package is not stable: any release may change it.
 package cron
 
 import "math/bits"

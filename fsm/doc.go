@@ -93,4 +93,6 @@
 //   - A hint is the key of an execution's row, looked up by the leader and checked by
 //     Apply.
 //   - A task is a bulk operation that advances in steps of bounded size.
+//
+// The package is not stable: any release may change it.
 package fsm

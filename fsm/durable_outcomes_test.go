@@ -72,7 +72,8 @@ func TestAnUndeletedDeadLetterKeepsAFailureThatWasCompensatedAfterTheBackup(t *t
 	e = r.leaseOnly()
 	r.write(e, durableFailure("ship", 1, true), "failed no truck")
 	r.write(e, durableRun("refund", ""), "done")
-	r.must(reportCommand(&storagev1.Completion{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_RELEASED}))
+	r.must(reportCommand(&storagev1.Completion{ExecutionId: keys.ExecutionID(e), Fencing: e.Fencing,
+		Outcome: storagev1.Outcome_OUTCOME_RELEASED}))
 	r.deleteAllJobs()
 	r.undelete("RESTORED", parts...)
 	r.requeueByID(keys.ExecutionID(e))

@@ -143,7 +143,8 @@ func (b backlogShard) shuffle(rng *rand.Rand) {
 				b.do("update id=%s priority=%d", e.JobId, rng.IntN(10))
 			}
 		}
-		paused, _ := query.ListJobs(b.s, query.JobQuery{Where: &storagev1.Selection{Tenant: "t"}, State: storagev1.JobState_JOB_STATE_PAUSED}, nil, 100, 1000)
+		paused, _ := query.ListJobs(b.s, query.JobQuery{Where: &storagev1.Selection{Tenant: "t"}, State: storagev1.JobState_JOB_STATE_PAUSED},
+			nil, 100, 1000)
 		for _, j := range paused {
 			if rng.IntN(2) == 0 {
 				b.do("resume id=%s", j.JobID)

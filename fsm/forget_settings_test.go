@@ -28,7 +28,8 @@ func putEachKind(version uint64, isDeleted bool) []*storagev1.Command {
 func expectEachKindAt(t *testing.T, s *memState, want uint64) {
 	t.Helper()
 	checkInvariants(t, s)
-	got := [...]uint64{settings.ReadQueue(s, "q").GetVersion(), settings.ReadTenant(s, "t").GetVersion(), settings.ReadPauseRule(s, "r").GetVersion()}
+	got := [...]uint64{settings.ReadQueue(s, "q").GetVersion(), settings.ReadTenant(s, "t").GetVersion(),
+		settings.ReadPauseRule(s, "r").GetVersion()}
 	if got != [...]uint64{want, want, want} {
 		t.Fatalf("the versions are %v, want %d", got, want)
 	}

@@ -66,7 +66,8 @@ func (r *recorder) maintenance() *storagev1.Command {
 // audit stores a record, or another version of a recent one.
 func (r *recorder) audit() *storagev1.Command {
 	return &storagev1.Command{PutAudit: &storagev1.PutAudit{Records: []*storagev1.AuditRecord{{
-		Id: bytes.Repeat([]byte{pick[byte](r, 1, 2)}, bound.AuditIDBytes), AtMs: r.now / bound.DayMS * bound.DayMS, Actor: "ann", Address: "192.0.2.1",
+		Id: bytes.Repeat([]byte{pick[byte](r, 1, 2)}, bound.AuditIDBytes), AtMs: r.now / bound.DayMS * bound.DayMS,
+		Actor: "ann", Address: "192.0.2.1",
 		Category: 1, Action: "DeleteJob", Target: r.job(), Detail: "detail", Outcome: pick(r, "", "ok", "not_found"), RequestId: "r",
 		Node: "n1", Count: r.rng.Uint64N(5),
 	}}}}

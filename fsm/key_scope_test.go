@@ -77,7 +77,8 @@ func TestAForgottenChildGetsANewKeyScopeAndOneThatDidNotAskGetsNone(t *testing.T
 	r.report(e, "final", 0)
 	r.must(requeueWith(keys.ExecutionID(e), &storagev1.DeadLetterOrder{Forget: []string{"ship"}}))
 	r.write(r.leaseOnly(), scopedChild("ship"), "pending")
-	if again := r.leaseOnly(); rows.KeyScope(again) == rows.KeyScope(children["ship"]) || rows.KeyScope(children["plain"])+rows.KeyScope(e) != "" {
+	if again := r.leaseOnly(); rows.KeyScope(again) == rows.KeyScope(children["ship"]) ||
+		rows.KeyScope(children["plain"])+rows.KeyScope(e) != "" {
 		t.Errorf("the leases are %v and %v", children, again)
 	}
 }

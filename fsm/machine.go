@@ -189,7 +189,8 @@ func (m *Machine) run(c *storagev1.Command, index uint64, isAlone bool) result.R
 	case c.SealSplit != nil && m.tx.HasSplits():
 		return result.Result{Refusal: admin.SealSplit(m.tx, c.SealSplit.Split, index, isAlone)}
 	case c.LeaderStart != nil:
-		return result.Result{Refusal: result.Refuse(result.InvalidArgument, "the start of a leadership must be the first command of its log entry")}
+		refusal := result.Refuse(result.InvalidArgument, "the start of a leadership must be the first command of its log entry")
+		return result.Result{Refusal: refusal}
 	default:
 		return result.Result{Refusal: result.Refuse(result.InvalidArgument, "empty command")}
 	}

@@ -65,7 +65,8 @@ func TestOccurrencesAreWhole(t *testing.T) {
 		r := recordLog(seed, 300)
 		for n := range 30 {
 			for _, tenant := range []string{"t", "t-1"} {
-				seen += r.wantOccurrences(t, seed, query.OccurrenceQuery{Tenant: tenant, JobID: fmt.Sprintf("job-%d", n), AllKinds: n%3 > 0, NowMS: r.now})
+				seen += r.wantOccurrences(t, seed, query.OccurrenceQuery{Tenant: tenant, JobID: fmt.Sprintf("job-%d", n), AllKinds: n%3 > 0,
+					NowMS: r.now})
 			}
 		}
 	}

@@ -97,7 +97,8 @@ func TestGrantsIgnoreRequestsFromAnOlderMap(t *testing.T) {
 	c.split(c.shards[1])
 	c.agree(c.shards[0])
 	item := c.coordinator.apply(&storagev1.Command{AskPermits: &storagev1.AskPermits{Items: []*storagev1.AskItem{stale}}}).Items[0]
-	if g := permits.ReadGrants(c.coordinator.s, ofQueueLimit, "q"); codeOf(item.Refusal) != result.Moved || len(g.Shards) != 3 || permits.GrantOf(g, 2) != nil {
+	if g := permits.ReadGrants(c.coordinator.s, ofQueueLimit, "q"); codeOf(item.Refusal) != result.Moved || len(g.Shards) != 3 ||
+		permits.GrantOf(g, 2) != nil {
 		t.Fatalf("refusal %+v, grants %v", item.Refusal, g)
 	}
 }

@@ -53,7 +53,8 @@ func TestZonePromise(t *testing.T) {
 		}
 	}
 	r.m.Meta().ZoneVersion, r.m.Meta().ZoneTarget = "", ""
-	if set("", false).Code != result.InvalidArgument || set("a\x00", false).Code != result.InvalidArgument || set("2026b", true).Code != result.Aborted {
+	if set("", false).Code != result.InvalidArgument || set("a\x00", false).Code != result.InvalidArgument ||
+		set("2026b", true).Code != result.Aborted {
 		t.Fatal("accepted what cannot be")
 	}
 	if set("2026b", false) != nil {

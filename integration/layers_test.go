@@ -14,60 +14,72 @@ import (
 // The order of the layers is the table in docs/internals/architecture.md. The rules here hold whatever that order is. They use the
 // table's patterns, separated by spaces.
 
-const serverPackages = "{node,rpc,fsm,store}/... proto/carillon/{storage,cluster}/..."
+const serverPackages = "{node,rpc,control,shard,fsm,store}/... proto/carillon/{storage,cluster}/..."
 
 // importBans name packages that must not depend on others, even indirectly. Each ban may exempt some importers.
 var importBans = []struct{ from, to, except string }{
-	{"node/...", "rpc/... internal/console/...", "node"},
-	{"rpc/...", "node/... store internal/console/...", ""},
-	{"{client,command,relay,notify,bench}/... internal/console/...", serverPackages, "client/clienttest/..."},
-	{"{client,command,relay,notify}/...", "internal/{console,api/access}/... internal/base/httpserver/...", "client/clienttest/..."},
-	{serverPackages + " internal/...", "{cli,client,command,relay,notify,bench}/...", ""},
-	{"{client,command,relay,notify}/... " + serverPackages, "internal/base/dburl github.com/jackc/...", "client/sqljobs/pgxjobs"},
+	{"node/...", "rpc/... console/...", "node node/faulty"},
+	{"rpc/...", "store control/... console/...", ""},
+	{"{client,notify,console,internal}/... cli/bench cli/internal/{command,relay}", serverPackages, "client/clienttest"},
+	{"{client,notify}/... cli/internal/{command,relay}", "internal/{api/access,base/httpserver}", "client/clienttest"},
+	{serverPackages + " {console,backup}/...", "{client,notify}/...", ""},
+	{"{client,notify}/... " + serverPackages, "internal/base/dburl github.com/jackc/...", "client/sqljobs/pgxjobs"},
 	{"cli/internal/{cmd,flags,connection,output,exit}", serverPackages, ""},
-	{"node/{dispatch,expand} internal/control/...", "store", ""},
-	{"node/{route,peer,replica,dispatch,expand}", "internal/control/...", ""},
-	{"internal/control internal/control/placement", "go.etcd.io/etcd/...", ""},
+	{"node/{dispatch,expand} control/...", "store", ""},
+	{"node/{route,peer,replica,dispatch,expand}", "control/...", ""},
+	{"control control/placement", "go.etcd.io/etcd/...", ""},
 }
 
 // importLimits name all that some packages may import directly from a part of the module.
 var importLimits = []struct{ from, within, only string }{
-	{"fsm/...", "...", "fsm/... internal/api/{idhash,jobheader,taskname} internal/base/truncate proto/carillon/storage/v1"},
+	{"fsm/...", "...", "fsm/... internal/api/{idhash,jobheader,joboption,taskname} internal/base/truncate proto/carillon/storage/v1"},
 	{"internal/api/taskname", "...", "internal/base/truncate"},
-	{"wheel cron internal/api/{idhash,jobheader} internal/base/truncate node/clock", "...", ""},
-	{"store", "...", "fsm"},
-	{"node/dispatch/internal/{timers,tick,fair,permits,tally}", "node/dispatch/...", "node/dispatch/internal/timing"},
-	{"node/dispatch/internal/scan", "node/dispatch/...", "node/dispatch/internal/timers"},
-	{"node/dispatch/internal/{ready,leases}", "node/dispatch/internal/{ready,leases}", ""},
-	{"cli/... client/clienttest", serverPackages + " internal/server/backend internal/shard internal/shard/{query,eventlog}", "node"},
+	{"wheel cron internal/api/{idhash,jobheader,joboption} internal/base/truncate node/clock", "...", ""},
+	{"store", "...", "fsm/{keys,rows,query}"},
+	{"internal/base/...", "...", "internal/base/..."},
+	{"internal/api/...", "...", "internal/{api,base}/... proto/..."},
+	{"internal/text/...", "internal/...", "internal/{text,api,base}/..."},
+	{"node/dispatch/internal/{timers,fair,shares}", "node/dispatch/...", "node/dispatch/internal/timing"},
+	{"cli/... client/clienttest", serverPackages, "node node/{peer,rescue,testnode,backup/restore}"},
 }
 
 // dependencyOwners name the packages that may import a third party.
 var dependencyOwners = map[string]string{
-	"go.etcd.io/etcd/client/pkg/...":          "internal/control/etcdplane node/internal/datadir",
-	"go.etcd.io/etcd/{client/v3,server}/...":  "internal/control/etcdplane",
-	"go.etcd.io/raft/...":                     "node/replica internal/control/etcdplane",
+	"go.etcd.io/etcd/client/pkg/...":          "control/etcdplane node/internal/datadir",
+	"go.etcd.io/etcd/{client/v3,server}/...":  "control/etcdplane",
+	"go.etcd.io/raft/...":                     "node/replica control/etcdplane",
 	"github.com/cockroachdb/pebble/...":       "store",
-	"connectrpc.com/...":                      "{rpc,client,cli,proto}/... bench internal/console node/route node/internal/{calls,export,failover,repair,resultwait,splitter} integration/sim",
+	"connectrpc.com/...":                      connectUsers,
 	"github.com/urfave/cli/...":               "cli cli/internal/...",
-	"go.yaml.in/yaml/...":                     "cli/manifest cli/internal/{convert,configfile,yamlwidth}",
-	"github.com/prometheus/...":               "node node/internal/... relay cli/internal/worker internal/api/connector client client/sqljobs",
-	"go.opentelemetry.io/...":                 "{client,rpc}/... cli/internal/otlp internal/base/spans node node/internal/cluster node/route",
+	"go.yaml.in/yaml/...":                     "cli/internal/{manifest,convert,input}",
+	"github.com/prometheus/...":               "node node/{internal,backup}/... cli/internal/{relay,worker} internal/api/connector client{,/sqljobs}",
+	"go.opentelemetry.io/...":                 "{client,rpc}/... cli/internal/serve internal/base/spans node node/internal/cluster node/route",
 	"github.com/{coreos/go-oidc,go-jose}/...": "node/internal/identity",
-	"github.com/aws/...":                      "internal/backup/objstore internal/testutil/testminio",
-	"filippo.io/age/...":                      "internal/backup/archive integration/compat",
-	"github.com/jackc/...":                    "internal/base/dburl client/sqljobs/pgxjobs examples/go bench/peers",
+	"github.com/aws/...":                      "backup/objstore internal/testutil/testserver",
+	"filippo.io/age/...":                      "backup/archive integration/compat",
+	"github.com/jackc/...":                    "internal/base/dburl client/sqljobs/pgxjobs examples/go integration/bench/peers",
 	"github.com/go-sql-driver/...":            "internal/base/dburl",
 	"modernc.org/...":                         "internal/base/dburl",
 	"github.com/emersion/...":                 "notify",
-	"github.com/sony/gobreaker/...":           "relay",
+	"github.com/sony/gobreaker/...":           "cli/internal/relay",
 }
+
+const connectUsers = `{rpc,client,cli,console,proto}/... integration/sim internal/api/{connector,rpcerror} internal/testutil/testnet
+	node/{route,faulty,backup/export} node/internal/{cluster,connectors,failover,gateway,peerrpc,repair,splitter}`
+
+// commandHelpers are the packages of cli/internal that are not command groups.
+const commandHelpers = "cli/internal/{cell,cmd,command,connection,convert,exit,flags,input,manifest,output,relay,selection}"
 
 // groupExceptions are the only imports of a command group from within cli/internal.
 var groupExceptions = map[string][]string{
-	"child": {"serve"}, "cluster": {"clusterinit", "encryption"}, "deadletters": {"executions"}, "demo": {"executions"}, "events": {"access", "worker"},
-	"clusterinit": {"serve"}, "crontab": {"jobfiles", "serve", "worker"}, "outbox": {"worker"}, "serve": {"events", "outbox", "worker"},
-	"jobs": {"executions", "jobfiles", "pauses", "schedules"}, "queues": {"pauses"}, "settings": {"pauses"}, "tenants": {"pauses"},
+	"cluster":     {"clusterinit", "serve"},
+	"clusterinit": {"serve"},
+	"crontab":     {"events", "jobfiles", "serve", "worker"},
+	"demo":        {"executions", "serve"},
+	"events":      {"access", "worker"},
+	"jobs":        {"executions", "jobfiles", "queues"},
+	"outbox":      {"worker"},
+	"serve":       {"events", "outbox", "worker"},
 }
 
 // expandBraces turns a/{b,c} into a/b and a/c.
@@ -171,7 +183,7 @@ func (l layerTable) objection(pkg, imp string) string {
 	switch target := l.pattern(imp); {
 	case target == "":
 		return ""
-	case target == "cli/internal/..." && pkg != "cli":
+	case strings.HasPrefix(imp, "cli/internal/") && pkg != "cli" && !matchesPackage(commandHelpers, imp):
 		if slices.Contains(groupExceptions[path.Base(pkg)], path.Base(imp)) {
 			return ""
 		}
@@ -230,27 +242,47 @@ func TestLayers(t *testing.T) {
 
 func TestLayerViolationsAreReported(t *testing.T) {
 	table, actual := readLayers(t), readImports(t)
-	table["internal/removed"] = 0
+	table["removed"] = 0
 	for _, c := range []struct{ pkg, imp, want string }{
-		{"internal/shard", "internal/shard/query", "internal/shard imports internal/shard/query, but it is in a higher row"},
-		{"internal/server/mesh", "rpc", "banned dependency: node/peer -> internal/server/mesh -> rpc"},
-		{"rpc", "node/clock", "banned dependency: rpc -> node/clock"},
-		{"client", "fsm", "banned dependency: relay -> client -> fsm"},
-		{"internal/console", "internal/shard", "banned dependency: internal/console -> internal/shard -> fsm"},
+		{"shard", "control", "shard imports control, but it is in a higher row"},
+		{"internal/launch", "node", "internal/launch imports node, but it is in a higher row"},
+		{"node/clock", "rpc", "banned dependency: node/clock -> rpc"},
+		{"rpc", "store", "banned dependency: rpc -> store"},
+		{"client", "fsm", "banned dependency: notify -> client -> fsm"},
+		{"console", "backup/undo", "banned dependency: console -> backup/undo -> fsm/"},
 		{"node", "client", "banned dependency: node -> client"},
 		{"rpc/internal/service/a", "rpc/internal/service/b", "only rpc may import a service"},
-		{"cli/internal/queues", "cli/internal/tenants", "only cli may import a command group"},
+		{"cli/internal/queues", "cli/internal/jobs", "only cli may import a command group"},
 		{"cli/internal/jobs", "store", "importLimits does not allow it"},
-		{"fsm/internal/keys", "cron", "importLimits does not allow it"},
+		{"fsm/keys", "cron", "importLimits does not allow it"},
+		{"internal/base/certs", "internal/api/access", "importLimits does not allow it"},
 		{"node/replica", "github.com/cockroachdb/pebble/v2", "it belongs to store"},
-		{"internal/control", "go.etcd.io/etcd/api/v3/mvccpb", "banned dependency: internal/control/placement -> internal/control -> go.etcd"},
+		{"control", "go.etcd.io/etcd/api/v3/mvccpb", "banned dependency: control/placement -> control -> go.etcd"},
 		{"internal/added", "fmt", "internal/added has no row"},
-		{"node", "fmt", "internal/removed, which matches no package"},
+		{"node", "fmt", "removed, which matches no package"},
 	} {
 		g := maps.Clone(actual)
 		g[c.pkg] = append([]string{c.imp}, g[c.pkg]...)
 		if got := strings.Join(table.violations(g), "\n"); !strings.Contains(got, c.want) {
 			t.Errorf("when %s imports %s, want %q among:\n%s", c.pkg, c.imp, c.want, got)
+		}
+	}
+}
+
+// stablePackages are those that docs/reference/compatibility.md lets programs import.
+const stablePackages = "client client/{durable,clienttest,sqljobs,sqljobs/pgxjobs} notify proto/carillon/..."
+
+func TestImportablePackagesSayThatTheyAreNotStable(t *testing.T) {
+	comments := map[string]string{}
+	for _, f := range sources(t) {
+		isInternal := strings.Contains("/"+f.pkg+"/", "/internal/")
+		if !isInternal && f.ast.Name.Name != "main" && !matchesPackage(stablePackages, f.pkg) {
+			comments[f.pkg] += f.ast.Doc.Text()
+		}
+	}
+	for pkg, comment := range comments {
+		if !strings.Contains(comment, "not stable") {
+			t.Errorf("other modules can import %s, so its comment must say that it is not stable", pkg)
 		}
 	}
 }

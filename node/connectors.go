@@ -14,7 +14,9 @@ import (
 )
 
 // newConnectors creates the supervisor of Config.Connectors, or returns nil if there are none. newAPI registers its goroutine.
-func (n *Node) newConnectors(c *core, r routingParts, readiness *observe.Readiness, regions *failover.StandbyReporter) *connectors.Supervisor {
+func (n *Node) newConnectors(
+	c *core, r routingParts, readiness *observe.Readiness, regions *failover.StandbyReporter,
+) *connectors.Supervisor {
 	if len(n.cfg.Connectors) == 0 {
 		return nil
 	}

@@ -3,6 +3,8 @@
 //
 // Every goroutine belongs to one of the node's two groups, or to a part's Run method. The first error stops all of them, because a
 // node must not serve with a part missing. Storage is closed only after they have returned.
+//
+// Apart from Run and the Config fields that the manual shows, the package is not stable.
 package node
 
 import (

@@ -13,4 +13,6 @@
 //
 // Handlers run concurrently on the HTTP server's goroutines, so the node's parts must be safe for concurrent use, as the services are.
 // A handler is documented by its call in the proto files.
+//
+// The package is not stable: any release may change it.
 package rpc

@@ -9,4 +9,6 @@
 //   - A [Regrouper] sends the commands for a split shard to its children.
 //
 // Everything but a Walk is safe for concurrent use, and no goroutine outlives a call.
+//
+// The package is not stable: any release may change it.
 package shard

@@ -18,6 +18,8 @@
 // [Iterator] must be used by one goroutine at a time. The package's only goroutines
 // are Pebble's own, one per open database that updates its ledger, and those of
 // [Ahead.Run] until it returns.
+//
+// The package is not stable: any release may change it.
 package store
 
 import (

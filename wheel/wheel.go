@@ -13,6 +13,8 @@
 // [Wheel.Advance]. Nothing in it is durable; package node/dispatch rebuilds it from
 // stored rows when a node becomes a shard's leader. A Wheel is not safe for concurrent
 // use.
+//
+// The package is not stable: any release may change it.
 package wheel
 
 import (

@@ -15,4 +15,6 @@
 //
 // Bases and the files of full backups are streamed through buffers of a fixed size, and a segment is built in memory. A Writer or
 // SegmentWriter belongs to one goroutine. The other types are safe for concurrent use, and no goroutine outlives a call.
+//
+// The package is not stable: any release may change it.
 package archive

@@ -2,6 +2,8 @@
 //
 // Names are relative to the location and separated by slashes. A Location is safe for concurrent use. Its operations return within
 // two seconds after their context has ended, even if the storage hangs. A change that was under way may still take effect.
+//
+// The package is not stable: any release may change it.
 package objstore
 
 import (

@@ -1,5 +1,7 @@
 // Package undo sends the jobs of a backup to a running cluster, which restores those that it lacks. It is the client side of
 // carillon backup undelete. It keeps no state between calls, because the cluster recognizes what it already has, and starts no goroutines.
+//
+// The package is not stable: any release may change it.
 package undo
 
 import (

@@ -5,6 +5,8 @@
 // what was acknowledged, delivered and completed, so that lost, duplicated, early and corrupt deliveries are detected.
 //
 // Run is the entry point. All goroutines that it starts have ended when it returns.
+//
+// The package is not stable: any release may change it.
 package bench
 
 import (

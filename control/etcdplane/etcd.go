@@ -9,6 +9,8 @@
 // The Run methods of Server and Etcd, and the Watch methods, block until their context ends. Campaign blocks until it
 // wins or its context ends. Every other method that takes a context is a request that ends with it, and is safe for
 // concurrent use.
+//
+// The package is not stable: any release may change it.
 package etcdplane
 
 import (

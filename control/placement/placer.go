@@ -5,6 +5,8 @@
 // what a placement requires of it.
 //
 // The functions are safe for concurrent use. A Controller's Run blocks until its context ends.
+//
+// The package is not stable: any release may change it.
 package placement
 
 import (

@@ -11,6 +11,8 @@
 // starting time. Everything in it is safe for concurrent use. It starts no goroutines
 // and reads no clock, and its only state is each [Calendar]'s bounded cache of
 // compiled schedules.
+//
+// The package is not stable: any release may change it.
 package schedule
 
 import (

@@ -3,6 +3,8 @@
 //
 // Package node calls Load once at start for the --tzdata flag; the generator in gen calls Read and Release.Zip to write the data
 // that package cron embeds. The package has no state and starts no goroutines.
+//
+// The package is not stable: any release may change it.
 package tzdata
 
 import (

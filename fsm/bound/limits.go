@@ -1,4 +1,6 @@
 // Package bound holds the limits and levels of the state machine. It has no state.
+//
+// The package is not stable: any release may change it.
 package bound
 
 import (

@@ -1,6 +1,8 @@
 // Package check verifies the invariants of a shard's rows, for Shard, and sorts the violations
 // into fixes and losses, for Diagnose. It only reads, and calls may run concurrently. Package
 // admin applies a Fix by giving it a FixTarget.
+//
+// The package is not stable: any release may change it.
 package check
 
 import (

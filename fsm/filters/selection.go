@@ -1,6 +1,8 @@
 // Package filters decides which jobs and executions a storagev1.Selection selects. That is the server's only filter: package
 // rpc/internal/validate translates the filters of requests into it, and this package translates those of stored tasks. Lists, access checks
 // and tasks share the result, so that they agree. It has no state.
+//
+// The package is not stable: any release may change it.
 package filters
 
 import (

@@ -4,6 +4,8 @@
 //
 // The end of an execution never changes its parent or its children, because the caller may hold copies of their rows. It queues a
 // request, which package durable carries out after the entry's commands.
+//
+// The package is not stable: any release may change it.
 package journals
 
 import (

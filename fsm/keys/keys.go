@@ -1,4 +1,6 @@
 // Package keys is the layout of a shard's keys, which is a stored format. It builds and parses keys and execution ids. It has no state.
+//
+// The package is not stable: any release may change it.
 package keys
 
 import (

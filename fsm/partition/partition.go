@@ -1,6 +1,8 @@
 // Package partition moves rows between shards. A Partition redistributes a backup's rows for a new cluster, Amend changes one shard in
 // place, and a SplitCopy divides a shard. All work on rows alone, without a machine, on one goroutine. Rows are classified by keys.JobIn
 // and rows.GaugeOf.
+//
+// The package is not stable: any release may change it.
 package partition
 
 import (

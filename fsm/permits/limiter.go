@@ -9,6 +9,8 @@
 //
 // Only Claim commands check limits, so an execution subject to one is never leased
 // directly when it fires.
+//
+// The package is not stable: any release may change it.
 package permits
 
 import (

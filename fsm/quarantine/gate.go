@@ -5,6 +5,8 @@
 // The cluster that the backup was taken from may have run any of its unfinished work, so
 // nothing fires, is leased or expires meanwhile. See release.go for how
 // the quarantine ends.
+//
+// The package is not stable: any release may change it.
 package quarantine
 
 import (

@@ -1,6 +1,8 @@
 // Package query answers questions about one shard's jobs, executions and events. Its functions work on any consistent rows.Reader, and
 // panic with keys.CorruptRow on a row that cannot be decoded. A cursor is opaque, and nil at the end. It only reads, and calls may run
 // concurrently.
+//
+// The package is not stable: any release may change it.
 package query
 
 import (

@@ -1,5 +1,7 @@
 // Package rows reads, encodes and decodes a shard's rows, and classifies them by the tenant and the gauge that count them. A function that
 // cannot report a malformed row panics with keys.CorruptRow. It has no state.
+//
+// The package is not stable: any release may change it.
 package rows
 
 import (

@@ -5,6 +5,8 @@
 // A run consists of its own execution, whose template has the definition, one row with the progress of all steps, and one execution
 // for each item that has started. Those are ready, leased and retried like any other, but end in step rows instead of the history or
 // the dead letters. The step rows and the progress are removed when the run's own execution is.
+//
+// The package is not stable: any release may change it.
 package runs
 
 import (

@@ -1,5 +1,7 @@
 // Package search finds executions, whose keys depend on their state, with a bounded number of
 // reads. Commands and queries both use it. A Finder is for one goroutine.
+//
+// The package is not stable: any release may change it.
 package search
 
 import (

@@ -3,6 +3,8 @@
 //
 // A recurring job's occurrences are computed from its interval, or read from its
 // horizon, which lists all of them from the watermark to the horizon's end.
+//
+// The package is not stable: any release may change it.
 package series
 
 import (

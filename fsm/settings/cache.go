@@ -7,6 +7,8 @@
 // the entry that stores it until the entry that replaces it or fires its end timer.
 // Whether it is in effect is thus replicated state, not a comparison with a clock that
 // another leader might read differently.
+//
+// The package is not stable: any release may change it.
 package settings
 
 import (

@@ -1,6 +1,8 @@
 // Package spec validates, compares and copies job definitions, for the commands that store them and
 // for the dry run of a put, and evaluates their retry policies for package executions. It has no
 // state.
+//
+// The package is not stable: any release may change it.
 package spec
 
 import (

@@ -4,6 +4,8 @@
 // tombstone, the history and the dead letters. It only reads, so Preview can run it on a snapshot. A Restorer carries out the plan
 // through the other parts, which derive the timers, indexes and counters. Both belong to one fsm.Machine and are not safe for
 // concurrent use.
+//
+// The package is not stable: any release may change it.
 package undelete
 
 import (

@@ -35,13 +35,13 @@ func (s step) coversFile(name string) bool {
 // These groups of paths include the packages that they import, which a test checks.
 var (
 	// libraries are the Go packages outside the command line. They import each other, at least in their tests.
-	libraries = paths("client command cron fsm internal node notify proto relay rpc schedule store wheel")
+	libraries = paths("backup client console control cron fsm internal node notify proto rpc shard store wheel")
 	// server is the part of the binary that runs serve, work, relay, notify, outbox, tokens and certs. A suite that runs any other
 	// command must add that command's package.
-	server = slices.Concat(libraries, paths("cli/cli.go cli/internal/manifest"), commands(`access cell certificates cmd configfile connection
-		convert events exit flags input memory notifier otlp outbox output poll serve spelling worker yamlwidth`))
+	server = slices.Concat(libraries, paths("cli/cli.go"), commands(`access cell cmd command connection convert events exit flags input
+		manifest outbox output relay serve worker`))
 	// binary is the server and every command.
-	binary = slices.Concat(libraries, paths("bench cli"))
+	binary = slices.Concat(libraries, paths("cli"))
 )
 
 // steps lists the steps of each lane in the order in which they run.
@@ -59,14 +59,14 @@ var steps = []step{
 		covers: slices.Concat(libraries, paths("docs/guides docs/reference docs/security.md docs/operations/runbook.md"), releasedData)},
 	{name: "race detector in the commands", command: "make test-race-commands", lane: computing, covers: binary},
 	{name: "console in Chromium", command: "make test-console", lane: computing,
-		covers: slices.Concat(server, commands("crontab jobfiles retry"), paths("integration/console integration/nginx"))},
+		covers: slices.Concat(server, commands("crontab jobfiles"), paths("integration/console integration/nginx"))},
 
 	{name: "TypeScript SDK", command: "make test-ts", lane: waiting,
 		covers: slices.Concat(server, paths("typescript integration/nginx docs/guides"))},
 	{name: "Python SDK", command: "make test-python test-python-versions", lane: waiting,
 		covers: slices.Concat(binary, paths("python README.md docs/guides/python.md docs/guides/django.md docs/guides/durable-steps.md"))},
 	{name: "worker scenarios in all SDKs", command: "make test-sdks", lane: waiting,
-		covers: slices.Concat(server, commands("deadletters executions jobfiles retry selection tasks"), paths("integration/sdk python typescript"))},
+		covers: slices.Concat(server, commands("executions jobfiles selection"), paths("integration/sdk python typescript"))},
 	{name: "examples", command: "make test-examples", lane: waiting,
 		covers: slices.Concat(server, jobCommands, paths("examples integration/examples python typescript"))},
 	{name: "outbox on PostgreSQL and MySQL", command: "make test-databases", lane: waiting,
@@ -76,13 +76,13 @@ var steps = []step{
 	{name: "Helm chart and Compose file", command: "make test-deploy", lane: waiting,
 		covers: slices.Concat(binary, paths("deploy integration/deploy"))},
 	{name: "alert rules", command: "make test-alerts", lane: waiting, covers: paths("deploy/prometheus")},
-	{name: "comparison with River and NATS", command: "make test-peers", lane: waiting, covers: slices.Concat(server, paths("bench"))},
+	{name: "comparison with River and NATS", command: "make test-peers", lane: waiting, covers: slices.Concat(server, paths("integration/bench"))},
 	{name: "demo", command: "make demo", lane: waiting, covers: binary},
 }
 
 var (
 	releasedData = paths("integration/compat/testdata")
-	jobCommands  = commands("executions jobfiles jobs pauses retry schedules selection tasks")
+	jobCommands  = commands("executions jobfiles jobs queues selection")
 )
 
 func paths(list string) []string { return strings.Fields(list) }

@@ -60,4 +60,6 @@
 // A dispatcher's load of rows is a single event. A cluster is restored only before its first seal.
 //
 // Run replaces crypto/rand.Reader while it runs, so a process may have only one run at a time.
+//
+// The package is not stable: any release may change it.
 package sim

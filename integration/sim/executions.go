@@ -35,7 +35,8 @@ func (in *entry) stopped(e *storagev1.Entry, r rows.Reader, leases []*storagev1.
 	for _, x := range leases {
 		j := rows.ReadJob(r, x.Tenant, x.JobId)
 		isPaused := j != nil && j.Incarnation == x.Incarnation && j.State == storagev1.JobState_JOB_STATE_PAUSED
-		if isPaused || settings.QueuePaused(settings.ReadQueue(r, x.Template.GetQueue())) || settings.TenantPaused(settings.ReadTenant(r, x.Tenant)) {
+		if isPaused || settings.QueuePaused(settings.ReadQueue(r, x.Template.GetQueue())) ||
+			settings.TenantPaused(settings.ReadTenant(r, x.Tenant)) {
 			in.c.fail("S5: shard %d: %s is leased under %d, and is paused", in.shard, keys.ExecutionID(x), x.Fencing)
 		}
 	}

@@ -11,6 +11,8 @@
 //
 // The package never sets the system clock and knows nothing about jobs. A node has one Guard. Now, MayFire and State are
 // safe for concurrent use. Run is the guard's only goroutine and the only caller of check.
+//
+// The package is not stable: any release may change it.
 package clock
 
 import (

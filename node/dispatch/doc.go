@@ -53,4 +53,6 @@
 //
 // A deterministic simulation can drive a dispatcher from a single goroutine. It sets Config.Clock, calls PlanEntries, Load and
 // Woken instead of Run, and calls Begin instead of Poll.
+//
+// The package is not stable: any release may change it.
 package dispatch

@@ -19,4 +19,6 @@
 // Expander.Run is the only goroutine. It reads rows, evaluates schedules and proposes commands. Takeover, StepDown,
 // Applied and proposal callbacks are called on the replica loop's goroutine; they only update memory and wake Run, and
 // never block. The only lock is Expander.mu, which is never held while reading rows, evaluating or proposing.
+//
+// The package is not stable: any release may change it.
 package expand

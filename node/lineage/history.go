@@ -10,6 +10,8 @@
 // announcement that any reachable peer remembers is indistinguishable from a crash.
 //
 // Package node and the simulation use this package. A Tracker is safe for concurrent use.
+//
+// The package is not stable: any release may change it.
 package lineage
 
 import (

@@ -18,4 +18,6 @@
 // Their Run methods own all of the package's goroutines and wait for them before returning. Everything else may be
 // called from any goroutine and does not block unless its documentation says so. Callbacks run on the Transport's
 // goroutines and must not block.
+//
+// The package is not stable: any release may change it.
 package peer

@@ -54,4 +54,6 @@
 //     id are dropped.
 //   - A snapshot is installed only after the accompanying hard state is durable. Until the installation ends, nothing
 //     is written to its key span and no message that depends on it is sent.
+//
+// The package is not stable: any release may change it.
 package replica

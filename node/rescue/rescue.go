@@ -1,5 +1,7 @@
 // Package rescue rebuilds a cluster from the disk of one node, for carillon cluster rescue. It works offline, on the data directory of
 // a stopped node, and is not safe for concurrent use.
+//
+// The package is not stable: any release may change it.
 package rescue
 
 import (

@@ -82,7 +82,8 @@ func (r *Rescue) deriveChildren(id uint32) error {
 	if err != nil || !exists || state.CanBeSole() != nil {
 		return nil // the inspection has reported what is lost with it
 	}
-	if reader := store.NewReader(r.engine, id); quarantine.Active(reader) || !r.slots.IsRetired(id) && rows.ReadMeta(reader).GetSplit() == nil {
+	reader := store.NewReader(r.engine, id)
+	if quarantine.Active(reader) || !r.slots.IsRetired(id) && rows.ReadMeta(reader).GetSplit() == nil {
 		return reader.Err()
 	}
 	if err := replica.MakeSole(r.engine, []replica.Sole{{State: state, Store: r.Found.Store, Gen: state.Gen()}}); err != nil {

@@ -29,4 +29,6 @@
 // All exported methods are safe for concurrent use. Calls run on the caller's goroutine; one that goes to several nodes at once
 // starts a goroutine for each further node and waits for them. Poller.Run sends releases to other nodes in the background.
 // The clock, goroutines and network are reached through Env, which the simulation replaces.
+//
+// The package is not stable: any release may change it.
 package route

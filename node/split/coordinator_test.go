@@ -106,7 +106,8 @@ func TestASplitGivesUpBeforeTheSeal(t *testing.T) {
 			f.wantTimeout(verifyTimeout, backend.SplitCancelling)
 		},
 		"refused": func(f *fixture) {
-			f.coordinator.Applied(f.step(backend.SplitSealing), result.Result{Refusal: &result.Refusal{Code: result.FailedPrecondition, Message: "no"}})
+			f.coordinator.Applied(f.step(backend.SplitSealing),
+				result.Result{Refusal: &result.Refusal{Code: result.FailedPrecondition, Message: "no"}})
 		},
 	} {
 		t.Run(reason, func(t *testing.T) {

@@ -17,4 +17,6 @@
 // point, and two may run at once.
 //
 // A [Policy] chooses the shards to split automatically. Its splits go through Plan like an operator's.
+//
+// The package is not stable: any release may change it.
 package split

@@ -2,6 +2,8 @@
 // so that no state which a crash can leave behind keeps a node from starting.
 //
 // Its functions take a [store.Source], so they cannot change what they check. Nothing else may write to the store meanwhile.
+//
+// The package is not stable: any release may change it.
 package startup
 
 import (

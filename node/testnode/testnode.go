@@ -1,5 +1,7 @@
 // Package testnode runs a node in a test's own process. The tests of package node use it too, so it cannot import that package,
 // and the caller supplies the function that runs the node. clienttest is built on it, so it imports only the standard library.
+//
+// The package is not stable: any release may change it.
 package testnode
 
 import (

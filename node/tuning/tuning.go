@@ -1,5 +1,7 @@
 // Package tuning holds the settings that a node gives its replicas, dispatcher and cron expander where they differ from those
 // packages' defaults. The simulation reads them too, so that it runs what a node runs.
+//
+// The package is not stable: any release may change it.
 package tuning
 
 import (

@@ -1,5 +1,7 @@
 // Package codec provides the binary encoding that the server and its clients share. It uses generated code for the messages that have it,
 // and reflection for the others, with the same result. It has no state and is safe for concurrent use.
+//
+// The package is not stable: any release may change it.
 package codec
 
 import (

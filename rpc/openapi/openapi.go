@@ -1,5 +1,7 @@
 // Package openapi holds the OpenAPI document of the REST API, which `make gen` generates from the proto files with the program in
 // ./gen. Package rpc serves it. The handler is safe for concurrent use.
+//
+// The package is not stable: any release may change it.
 package openapi
 
 import (

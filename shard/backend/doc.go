@@ -3,4 +3,6 @@
 //
 // Implementations are safe for concurrent use. Their methods return *shard.Unavailable, *shard.Overloaded, *shard.Refused or the
 // context's error. The API logs any other error and reports it as internal.
+//
+// The package is not stable: any release may change it.
 package backend

@@ -3,6 +3,8 @@
 //
 // It only reads snapshots, so a reader never delays the state machine or holds back retention. A Reader is safe for concurrent use
 // and starts no goroutine that outlives a call.
+//
+// The package is not stable: any release may change it.
 package eventlog
 
 import (

@@ -9,6 +9,8 @@
 //
 // Queries are safe for concurrent use unless they say otherwise, and no goroutine outlives one. A function that is passed to a
 // query may be called from several goroutines at once, and more than once for the same row.
+//
+// The package is not stable: any release may change it.
 package reads
 
 import (

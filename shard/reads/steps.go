@@ -125,7 +125,9 @@ func AdoptedQueues(r rows.Reader, e *storagev1.Execution, usesCurrentDefinition 
 }
 
 // FindAdoptedQueues returns the AdoptedQueues of each execution.
-func FindAdoptedQueues(ctx context.Context, s shard.Source, ids []keys.Identity, usesCurrentDefinition bool) ([]*storagev1.Template, error) {
+func FindAdoptedQueues(
+	ctx context.Context, s shard.Source, ids []keys.Identity, usesCurrentDefinition bool,
+) ([]*storagev1.Template, error) {
 	found := make([]*storagev1.Template, len(ids))
 	_, err := findExecutions(ctx, s, ids, func(r rows.Reader, i int, e *storagev1.Execution, _ []byte) {
 		found[i] = AdoptedQueues(r, e, usesCurrentDefinition)

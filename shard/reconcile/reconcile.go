@@ -7,6 +7,8 @@
 // current schedule is known to have applied. Otherwise it is reported as unknown.
 //
 // The package only reads. It has no shared state, starts no goroutines and reads no clock.
+//
+// The package is not stable: any release may change it.
 package reconcile
 
 import (

@@ -3,6 +3,8 @@
 // A shard's leader turns new events into a [Batch], and proposes the rows that result. [List] and [Get] merge the stored rows of all shards
 // with the events that have not been counted yet, and judge whether a task has a problem. Time is always an argument, in Unix milliseconds.
 // The functions are safe for concurrent use, but a Batch and a Sum are not.
+//
+// The package is not stable: any release may change it.
 package taskfigures
 
 import (

@@ -1,6 +1,8 @@
 // Package throughput keeps a node's recent activity by tenant and queue in bounded memory, and merges the reports of several
 // nodes. Package node records into a History, and package rpc turns reports into responses. A History is safe for concurrent
 // use. Time is always an argument, in Unix milliseconds.
+//
+// The package is not stable: any release may change it.
 package throughput
 
 import (

@@ -89,7 +89,8 @@ func TestTheBacklogIsTheLastSampleOfAnInterval(t *testing.T) {
 
 func TestAReportHasOnlyWhatTheQuerySelectsAndItsReaderMayRead(t *testing.T) {
 	h := NewHistory(startMS)
-	h.Record(startMS, []result.Activity{started("acme", "mail"), started("acme", "mail.bulk"), started("acme", "sms"), started("beta", "mail")})
+	h.Record(startMS, []result.Activity{started("acme", "mail"), started("acme", "mail.bulk"), started("acme", "sms"),
+		started("beta", "mail")})
 	reader := &access.Principal{Grants: []access.Grant{
 		{Role: access.Viewer, Tenants: []string{"acme"}, Queues: []string{"mail*"}},
 		{Role: access.Worker, Tenants: []string{"*"}, Queues: []string{"*"}},

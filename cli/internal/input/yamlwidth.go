@@ -14,8 +14,8 @@ import (
 // Each value and token takes about 200 bytes, so a few megabytes of text can take gigabytes. Every token but a plain string begins with
 // punctuation, so a YAMLReader counts that on its way to the parser. A YAMLReader is for one goroutine.
 
-// MaxYAMLWidth is the most punctuation characters between two calls of Reset, with a pair of quotes counted once. Those in strings count too,
-// so it is above the size of the largest payload.
+// MaxYAMLWidth is the most punctuation characters between two calls of Reset, with a pair of quotes counted once. Those in strings count
+// too, so it is above the size of the largest payload.
 const MaxYAMLWidth = 1_100_000
 
 // ErrYAMLTooWide is the error of a Reader that has exceeded its limit. A caller with a lower one than Limit words its own.

@@ -13,8 +13,8 @@ import { createRequire } from "node:module";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { connect, Kind, route, Worker } from "../../typescript/dist/src/node.js";
-import { serve } from "../../typescript/dist/src/server-process.js";
+import { connect, Kind, route, Worker } from "../../../typescript/dist/src/node.js";
+import { serve } from "../../../typescript/dist/src/server-process.js";
 
 const [jobs = 20_000, rounds = 1] = process.argv.slice(2, 4).map(Number);
 const batches = Array.from({ length: jobs / 1000 }, () => Array.from({ length: 1000 }, (_, n) => ({ n })));

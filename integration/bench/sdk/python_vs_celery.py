@@ -17,7 +17,7 @@ import time
 from pathlib import Path
 
 HERE = Path(__file__).resolve()
-SOURCE = HERE.parents[2] / "python" / "src"
+SOURCE = HERE.parents[3] / "python" / "src"
 sys.path.insert(0, str(SOURCE))
 
 import celery  # noqa: E402

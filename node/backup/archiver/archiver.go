@@ -13,6 +13,8 @@
 // some entries are uploaded twice.
 //
 // The methods of an Archiver are safe for concurrent use.
+//
+// The package is not stable: any release may change it.
 package archiver
 
 import (

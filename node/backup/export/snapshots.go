@@ -3,6 +3,8 @@
 //
 // Pages are unary calls instead of one stream, so that each is authorized, bounded and retried like any other call, and so that a
 // load balancer may send each to a different node.
+//
+// The package is not stable: any release may change it.
 package export
 
 import (

@@ -43,8 +43,9 @@ type ArchiveFinding struct {
 	Key      []byte
 }
 
-// CheckArchive decodes all control records of a catalog and replays all its steps, one shard at a time. It compares the result with the hash
-// chains and with each later base, and checks the rows at the end of each run of entries. After a finding it goes on with the next base.
+// CheckArchive decodes all control records of a catalog and replays all its steps, one shard at a time. It compares the result with the
+// hash chains and with each later base, and checks the rows at the end of each run of entries. After a finding it goes on with the next
+// base.
 func CheckArchive(ctx context.Context, catalog *archive.Catalog, options ArchiveCheckOptions) error {
 	c := &historyCheck{ArchiveCheckOptions: options, catalog: catalog, steps: map[uint32][]archive.Step{}}
 	if err := c.checkControl(ctx); err != nil {
@@ -218,7 +219,8 @@ func (c *historyCheck) checkRows(ctx context.Context, step archive.Step) error {
 	rows.Together(func() {
 		check.Shard(cancelableReader{rows, ctx}, func(v check.Violation) {
 			if ctx.Err() == nil && rows.Err() == nil {
-				c.OnFinding(ArchiveFinding{Object: c.objectOf(step), Rule: v.Rule, Detail: fmt.Sprintf("shard %d: %s", step.Shard, v.Detail), Key: v.Key})
+				c.OnFinding(ArchiveFinding{Object: c.objectOf(step), Rule: v.Rule, Detail: fmt.Sprintf("shard %d: %s", step.Shard, v.Detail),
+					Key: v.Key})
 			}
 		})
 	})

@@ -68,7 +68,8 @@ func TestDamagedContentIsAnError(t *testing.T) {
 		"consumer":     record(carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_EVENT_CONSUMER, "c"),
 		"unknown kind": record(99, "x"),
 	}
-	for _, kind := range []byte{keys.KindMeta, keys.KindTimer, keys.KindReady, keys.KindLeased, keys.KindTask, keys.KindAudit, keys.KindConfState} {
+	for _, kind := range []byte{keys.KindMeta, keys.KindTimer, keys.KindReady, keys.KindLeased, keys.KindTask, keys.KindAudit,
+		keys.KindConfState} {
 		sources["kind "+string(kind)] = oneShard{key: []byte{kind}, value: garbage}
 	}
 	for name, source := range sources {

@@ -32,7 +32,9 @@ type VirtualClock struct {
 
 // NewVirtualClock gives work.Local a clock that starts at begin, or at the end of the log if that is later. An advance is abandoned when
 // stopping is closed. The announcement is logged at level.
-func NewVirtualClock(work *ClockWork, begin time.Time, lastStampMS int64, stopping <-chan struct{}, logger *slog.Logger, level slog.Level) *VirtualClock {
+func NewVirtualClock(
+	work *ClockWork, begin time.Time, lastStampMS int64, stopping <-chan struct{}, logger *slog.Logger, level slog.Level,
+) *VirtualClock {
 	virtual := clock.NewVirtual(begin.UnixMilli(), lastStampMS)
 	work.Local.Clock = virtual
 	a := newAdvancer(virtual)

@@ -25,7 +25,8 @@ func TestAnAnnouncedLeaderExpiresUnlessItIsRepeated(t *testing.T) {
 
 func TestTheHintNeedsMoreThanHalfOfAllShards(t *testing.T) {
 	for leaders, want := range map[string]routing.LeaderHint{
-		"a b a a": routing.LeaderSelf, "b b b": routing.LeaderOther, "a a b b": routing.LeaderNone, "a a": routing.LeaderNone, "": routing.LeaderNone,
+		"a b a a": routing.LeaderSelf, "b b b": routing.LeaderOther, "a a b b": routing.LeaderNone,
+		"a a": routing.LeaderNone, "": routing.LeaderNone,
 	} {
 		if got := hintFor("a", strings.Fields(leaders), 4); got != want {
 			t.Errorf("leaders %q: got %q, want %q", leaders, got, want)

@@ -118,7 +118,8 @@ func (e *examination) misplacedJobs() (losses []*carillonv1.DataLoss) {
 func describeLoss(shard uint32, loss *storagev1.Loss) *carillonv1.DataLoss {
 	row := hex.EncodeToString(loss.Row.GetKey())
 	names := strings.NewReplacer(
-		"TENANT", usertext.ShellQuote(loss.Tenant), "JOB", usertext.ShellArgument(loss.JobId), "EXECUTION", usertext.ShellArgument(loss.ExecutionId),
+		"TENANT", usertext.ShellQuote(loss.Tenant), "JOB", usertext.ShellArgument(loss.JobId),
+		"EXECUTION", usertext.ShellArgument(loss.ExecutionId),
 		"SHARD", fmt.Sprint(shard), "ROW", row)
 	return &carillonv1.DataLoss{
 		Tenant: loss.Tenant, JobId: loss.JobId, ExecutionId: loss.ExecutionId, Row: row, Problem: loss.Problem,

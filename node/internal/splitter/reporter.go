@@ -84,7 +84,8 @@ func (r *Reporter) ReportSplit(ctx context.Context, req *clusterv1.ReportSplitRe
 
 // jobKinds are the kinds of rows that a split divides. The raft log, events, audit records and settings would be as large in a child.
 var jobKinds = []byte{
-	keys.KindJob, keys.KindBlob, keys.KindTimer, keys.KindReady, keys.KindLeased, keys.KindHeld, keys.KindRetrying, keys.KindDead, keys.KindEnded,
+	keys.KindJob, keys.KindBlob, keys.KindTimer, keys.KindReady, keys.KindLeased, keys.KindHeld,
+	keys.KindRetrying, keys.KindDead, keys.KindEnded,
 	keys.KindIdempotency, keys.KindPhase, keys.KindAttemptLog, keys.KindSequence, keys.KindRun, keys.KindStep, keys.KindExtended,
 }
 

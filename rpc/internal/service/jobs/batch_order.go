@@ -54,7 +54,8 @@ func createChunks(s propose.Client, creates []*storagev1.CreateJob) []*propose.C
 		case c.Template.GetSequence() != nil:
 			return ofKey[orderKeyOf(c)], max(c.SizeVT(), bound.LeastJobBytes), true
 		}
-		return propose.ChunkKey{Shard: m.ShardOf(c.Tenant, c.JobId), Priority: c.Template.GetPriority()}, max(c.SizeVT(), bound.LeastJobBytes), true
+		key := propose.ChunkKey{Shard: m.ShardOf(c.Tenant, c.JobId), Priority: c.Template.GetPriority()}
+		return key, max(c.SizeVT(), bound.LeastJobBytes), true
 	})
 }
 

@@ -304,6 +304,7 @@ func (s *Service) checkNotWaiting(ctx context.Context, ref validate.JobRef, disc
 	if err != nil || !isWaiting {
 		return err
 	}
-	return &shard.Refused{Refusal: &result.Refusal{Code: result.FailedPrecondition, Message: "the one-shot job has not run yet, so a trigger " +
-		"would run it twice; to run it early, update its schedule (jobs update ID --in 0s), and resume it if it is paused"}}
+	const message = "the one-shot job has not run yet, so a trigger " +
+		"would run it twice; to run it early, update its schedule (jobs update ID --in 0s), and resume it if it is paused"
+	return &shard.Refused{Refusal: &result.Refusal{Code: result.FailedPrecondition, Message: message}}
 }

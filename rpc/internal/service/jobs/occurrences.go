@@ -51,7 +51,9 @@ func (s *Service) ListOccurrences(
 	return occurrencesOf(s.Eval.Calendar, &q, page, next), nil
 }
 
-func occurrencesOf(cal *schedule.Calendar, q *query.OccurrenceQuery, page *query.Occurrences, next string) *carillonv1.ListOccurrencesResponse {
+func occurrencesOf(
+	cal *schedule.Calendar, q *query.OccurrenceQuery, page *query.Occurrences, next string,
+) *carillonv1.ListOccurrencesResponse {
 	out := &carillonv1.ListOccurrencesResponse{NextPageToken: next}
 	zone := timetable.ZoneOf(cal, page.Job.Schedule)
 	for i := range page.List {

@@ -103,7 +103,7 @@ check-release: sim ## Run the long tests: fresh seeds, drills, full-size cases a
 
 .PHONY: check-release-real-time
 check-release-real-time:
-	$(MAKE) -j1 --keep-going upgrade-test drills cases-real-time
+	$(MAKE) -j1 --keep-going upgrade-test upgrade-test-old drills cases-real-time
 
 test-databases: ## Test the outbox and Once on PostgreSQL and MySQL (needs initdb, postgres and mysqld)
 	$(GO_TEST) -tags databases ./client/sqljobs/...
@@ -309,6 +309,13 @@ compat-data: $(RELEASE_SOURCE) ## Record the data, backups, archive and tables o
 upgrade-test: test-binary $(RELEASE_BINARY) ## Test a rolling upgrade from the last release under load (needs the git history)
 	CARILLON_RELEASED_BINARY='$(abspath $(RELEASE_BINARY))' \
 	  $(GO_TEST) -tags upgrade -v -run TestRollingUpgradeFromTheRelease ./integration
+
+.PHONY: upgrade-test-old upgrade-test-stopped
+upgrade-test-old: ## Test an upgrade of killed nodes, and the refusal of a mixed cluster, from each earlier release (needs the git history)
+	for release in $(filter-out $(lastword $(RELEASES)),$(RELEASES)); do $(MAKE) upgrade-test-stopped RELEASE=$${release%:*} || exit; done
+
+upgrade-test-stopped: test-binary $(RELEASE_BINARY)
+	CARILLON_RELEASED_BINARY='$(abspath $(RELEASE_BINARY))' $(GO_TEST) -tags upgrade -v -run TestAnOldRelease ./integration
 
 $(RELEASE_SOURCE):
 	@git cat-file -e '$(RELEASE_COMMIT)^{commit}' 2>/dev/null || { \

@@ -19,7 +19,8 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// These tests take a release from before 0.5.0 from releasedBinaryEnv. They use only the calls and fields of version 0.1.0.
+// These tests take a release from before 0.5.0 from releasedBinaryEnv, as make upgrade-test-old sets it. They use only the calls
+// and fields of version 0.1.0.
 
 const stopAllNodes = "stop all nodes, and then start them with the new binary"
 

@@ -3,7 +3,6 @@ package identity
 import (
 	"bytes"
 	"encoding/json"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -45,8 +44,7 @@ func (t *tokenRecord) narrow(later tokenRecord) (isKept bool) {
 // narrow drops a binding whose condition has changed, because one binding cannot require both conditions.
 func (b *bindingRecord) narrow(later bindingRecord) (isKept bool) {
 	b.Grants = commonGrants(b.Grants, later.Grants)
-	return len(b.Grants) > 0 && b.Certificate == later.Certificate && b.Claim == later.Claim && b.Value == later.Value &&
-		reflect.DeepEqual(b.JWT, later.JWT)
+	return len(b.Grants) > 0 && b.Certificate == later.Certificate && b.claim() == later.claim()
 }
 
 // commonGrants returns at most access.MaxGrants grants that allow only what both lists allow.

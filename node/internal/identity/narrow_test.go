@@ -46,3 +46,21 @@ func TestANarrowedRecordAllowsOnlyWhatBothVersionsAllow(t *testing.T) {
 		}
 	}
 }
+
+func TestNarrowingKeepsABindingThatWasWrittenAgainAfterAnUpgrade(t *testing.T) {
+	grants := []access.Grant{{Role: access.Viewer, Tenants: []string{access.All}, Queues: []string{access.All}}}
+	for issuer, earlier := range map[string]bindingRecord{ // as version 0.5.0 wrote them
+		"": {Claim: "group", Value: "ops"},
+		"ci": {
+			Claim: "iss", Value: "(this binding needs a newer version of Carillon)", JWT: &jwtRecord{Issuer: "ci", Claim: "group", Value: "ops"},
+		},
+	} {
+		earlier.Grants = grantRecords(grants)
+		for _, value := range []string{"ops", "sre"} {
+			later := bindingRecordOf(access.Binding{Issuer: issuer, Claim: "group", Value: value, Grants: grants})
+			if _, isKept := Narrow("binding/b", encode(earlier), encode(later)); isKept != (value == "ops") {
+				t.Errorf("issuer %q, later value %q: kept is %t", issuer, value, isKept)
+			}
+		}
+	}
+}

@@ -61,6 +61,14 @@ type jwtRecord struct {
 	Match  access.Match `json:"match,omitempty"`
 }
 
+// claim returns the binding's condition on a JWT, whichever version has written the record.
+func (b *bindingRecord) claim() jwtRecord {
+	if b.JWT != nil {
+		return *b.JWT
+	}
+	return jwtRecord{Claim: b.Claim, Value: b.Value}
+}
+
 // bindingRecordOf returns the stored form of b.
 func bindingRecordOf(b access.Binding) bindingRecord {
 	r := bindingRecord{Certificate: b.Certificate, Grants: grantRecords(b.Grants), Updated: b.Updated, UpdatedBy: b.UpdatedBy}
@@ -173,12 +181,10 @@ func (s *snapshot) addBinding(name string, value []byte) error {
 	if err := json.Unmarshal(value, &r); err != nil {
 		return err
 	}
+	claim := r.claim()
 	b := access.Binding{
-		Name: name, Certificate: r.Certificate, Claim: r.Claim, Value: r.Value, Grants: grantsOf(r.Grants),
-		Updated: r.Updated, UpdatedBy: r.UpdatedBy,
-	}
-	if r.JWT != nil {
-		b.Issuer, b.Claim, b.Value, b.Match = r.JWT.Issuer, r.JWT.Claim, r.JWT.Value, r.JWT.Match
+		Name: name, Certificate: r.Certificate, Issuer: claim.Issuer, Claim: claim.Claim, Value: claim.Value, Match: claim.Match,
+		Grants: grantsOf(r.Grants), Updated: r.Updated, UpdatedBy: r.UpdatedBy,
 	}
 	s.bindings = append(s.bindings, b)
 	if b.Certificate != "" {

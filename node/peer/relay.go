@@ -47,7 +47,7 @@ func (m *Mesh) extend(ctx context.Context, conn net.Conn, relay, next string) (n
 	if err != nil {
 		return nil, err
 	}
-	if storeOf(secured) == m.creds.store { // A starting node probes its own address too.
+	if StoreOf(secured.ConnectionState()) == m.creds.store { // A starting node probes its own address too.
 		return nil, errors.New("a node cannot be its own relay")
 	}
 	if err := writeText(secured, next); err != nil {
@@ -60,9 +60,8 @@ func (m *Mesh) extend(ctx context.Context, conn net.Conn, relay, next string) (n
 	return secured, err
 }
 
-func storeOf(conn *tls.Conn) string {
-	return conn.ConnectionState().PeerCertificates[0].Subject.CommonName
-}
+// StoreOf returns the store at the other end of a connection between nodes.
+func StoreOf(state tls.ConnectionState) string { return state.PeerCertificates[0].Subject.CommonName }
 
 // Relay serves conn, a ProtoRelay connection, and blocks until either side ends. The Mux calls it.
 func (m *Mesh) Relay(conn net.Conn) {

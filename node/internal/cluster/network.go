@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"log/slog"
 	"net"
@@ -20,6 +21,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/peer"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/node/route"
+	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
 )
 
 // callGrace is how long calls from other nodes may take to finish when this node stops.
@@ -178,7 +180,11 @@ func (nw *Network) Close() error { return nw.files.Close() }
 // last, so that peers still get responses while it transfers its leaderships.
 func (nw *Network) Start(work, links *loop.Group) {
 	working, stopWorking := context.WithCancel(context.Background())
-	nw.mux.Handle(peer.ProtoCalls, func(conn net.Conn) { nw.forwarded.Serve(working, conn) })
+	nw.mux.Handle(peer.ProtoCalls, func(conn net.Conn) {
+		if !nw.isOld(peer.StoreOf(conn.(*tls.Conn).ConnectionState())) {
+			nw.forwarded.Serve(working, conn)
+		}
+	})
 	links.Start("port", nw.mux.Run)
 	links.Start("calls to other nodes", func(ctx context.Context) error {
 		nw.cfg.Peers.Calls.Run(ctx, nw.Mesh.DialCalls)
@@ -222,7 +228,7 @@ func (nw *Network) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if strings.HasPrefix(r.URL.Path, nw.callsPath) {
-		nw.calls.ServeHTTP(w, r)
+		nw.serveCall(w, r)
 		return
 	}
 	if handler := nw.etcd.Load(); handler != nil {
@@ -231,6 +237,20 @@ func (nw *Network) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	http.Error(w, "no etcd member here yet", http.StatusServiceUnavailable)
 }
+
+// serveCall refuses the calls of an old node, except those that an upgraded node makes before it has registered.
+func (nw *Network) serveCall(w http.ResponseWriter, r *http.Request) {
+	isStarting := r.URL.Path == clusterv1connect.NodeServiceProbeProcedure || r.URL.Path == clusterv1connect.NodeServiceJoinProcedure
+	if !isStarting && nw.isOld(peer.StoreOf(*r.TLS)) {
+		http.Error(w, "the calling node runs a version before 0.5.0", http.StatusServiceUnavailable)
+		return
+	}
+	nw.calls.ServeHTTP(w, r)
+}
+
+// isOld reports whether a store belongs to a node from before version 0.5.0. Such a node must not lead, count toward a majority, or pass
+// on requests and leases that it cannot check. An upgraded node registers before it serves, so it is old only until the next refresh.
+func (nw *Network) isOld(store string) bool { return IsOld(nw.cfg.Peers.record(store)) }
 
 func (nw *Network) serving() bool { return nw.services.Load() != nil }
 
@@ -241,10 +261,8 @@ func (nw *Network) local() route.Local {
 	return nw.cfg.Local
 }
 
-// receiveFrame ignores a node from before version 0.5.0, so that it can neither lead nor count toward a majority. A node registers before
-// it sends frames, so its record is old only until the next refresh if it has been upgraded.
 func (nw *Network) receiveFrame(f replica.Frame) {
-	if nw.serving() && nw.cfg.Disk.MayReplicate() && !IsOld(nw.cfg.Peers.record(f.From)) {
+	if nw.serving() && nw.cfg.Disk.MayReplicate() && !nw.isOld(f.From) {
 		nw.cfg.Local.Host.Receive(f)
 	}
 }

@@ -21,7 +21,7 @@ import (
 //   - An old node's probes and join requests are refused, so it waits or ends, and logs the reason. Version 0.1.0 restarts without a
 //     probe, and is refused by the control plane; see control.AccessRecords.Fenced.
 //   - A starting node waits while an old one holds a lease in the control plane, in case the probes have missed it.
-//   - If an old node was cut off and returns, cluster.Network drops its raft messages.
+//   - If an old node was cut off and returns, cluster.Network drops its raft messages and refuses its calls.
 
 // callbackTimeout limits the probe of a caller. It leaves time to respond within the caller's probeTimeout.
 const callbackTimeout = probeTimeout / 4

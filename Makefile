@@ -206,7 +206,7 @@ bench-compare: $(RELEASE_BINARY) build ## Compare the checkout's speed with that
 
 .PHONY: bench-peers check-peers lint-peers test-peers
 bench-peers: build ## Compare Carillon with River and NATS (needs Linux, initdb and postgres; PEERS_FLAGS=-h lists the options)
-	cd integration/bench/peers && $(GO) run . -binary ../../carillon $(PEERS_FLAGS)
+	cd integration/bench/peers && $(GO) run . -binary '$(CURDIR)/carillon' $(PEERS_FLAGS)
 
 check-peers: lint-peers test-peers ## Lint and test that comparison, which is a module of its own
 

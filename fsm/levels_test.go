@@ -15,7 +15,7 @@ import (
 // A leader raises its shard to BaseLevel before it serves, so no other part of the server has a reason to know a lower level.
 func TestOnlyTheStateMachineKnowsTheReleasedLevels(t *testing.T) {
 	module := os.DirFS("..")
-	declared, err := os.ReadFile("internal/bound/levels.go")
+	declared, err := os.ReadFile("bound/levels.go")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,7 +27,7 @@ func TestOnlyTheStateMachineKnowsTheReleasedLevels(t *testing.T) {
 		}
 	}
 	oldLevel := regexp.MustCompile(strings.Join(patterns, "|"))
-	for _, dir := range []string{"cli", "internal", "node", "proto", "rpc", "integration/sim"} {
+	for dir := range strings.FieldsSeq("backup cli console control internal node proto rpc shard store integration/sim") {
 		err := fs.WalkDir(module, dir, func(name string, _ fs.DirEntry, err error) error {
 			if ext := path.Ext(name); err != nil || ext != ".go" && ext != ".proto" || strings.HasSuffix(name, ".pb.go") {
 				return err

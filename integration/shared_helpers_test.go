@@ -22,7 +22,7 @@ func TestNoCopiesOfTheLauncherOrOfTestwait(t *testing.T) {
 		case err != nil:
 		case d.IsDir() && (d.Name() == "node_modules" || path != "." && strings.HasPrefix(d.Name(), ".")):
 			return fs.SkipDir
-		case strings.HasSuffix(path, ".go") && (strings.HasSuffix(path, "_test.go") || matchesPackage("{bench,integration}/...", path)):
+		case strings.HasSuffix(path, ".go") && (strings.HasSuffix(path, "_test.go") || matchesPackage("{cli/bench,integration}/...", path)):
 			texts[path], err = fs.ReadFile(root, path)
 		}
 		return err

@@ -94,8 +94,8 @@ func (s *sourceKeys) text(pkg string, e ast.Expr) (text string) {
 
 func keysInSource(t *testing.T) map[string]bool {
 	s := &sourceKeys{constants: map[[2]string]ast.Expr{}}
-	for _, root := range []string{"../../../node", "../../../internal"} {
-		must(t, filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {
+	for part := range strings.FieldsSeq("backup control internal node shard") {
+		must(t, filepath.WalkDir("../../../"+part, func(path string, _ fs.DirEntry, err error) error {
 			if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 				return err
 			}

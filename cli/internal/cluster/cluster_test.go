@@ -108,7 +108,7 @@ func TestNodeThatDoesNotRespondIsShownAsUnreachable(t *testing.T) {
 		carillonv1.StoreState_STORE_STATE_UP: "unreachable", carillonv1.StoreState_STORE_STATE_UNSPECIFIED: "unreachable",
 		carillonv1.StoreState_STORE_STATE_DRAINING: "draining,unreachable", carillonv1.StoreState_STORE_STATE_GONE: "gone",
 	} {
-		rows := nodeRows(&carillonv1.GetClusterResponse{Nodes: []*carillonv1.Node{{Name: "n1", State: state}}})
+		rows := nodeRows(&carillonv1.GetClusterResponse{Nodes: []*carillonv1.Node{{Name: "n1", State: state, Unreachable: true}}})
 		if got := rows[1][1]; got != want {
 			t.Errorf("%s is shown as %q, want %q", state, got, want)
 		}

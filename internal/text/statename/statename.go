@@ -42,8 +42,7 @@ func Of(e protoreflect.Enum) string {
 
 // Node returns the state of a node. It is empty if the node responded but the control plane, which stores the state, did not.
 func Node(n *v1.Node) string {
-	// Earlier servers do not set Unreachable, but have no start time for such a node.
-	isUnreachable := n.Unreachable || n.SilentSince != nil || n.StartTime == nil
+	isUnreachable := n.Unreachable || n.SilentSince != nil
 	switch {
 	case isUnreachable && n.State == v1.StoreState_STORE_STATE_DRAINING:
 		return Of(n.State) + "," + Unreachable

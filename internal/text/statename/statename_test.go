@@ -53,7 +53,7 @@ func TestDerivedStatesNameTheMostSeriousCondition(t *testing.T) {
 		{Of(v1.Outcome_OUTCOME_UNSPECIFIED), "running"},
 		{Of(v1.JobState(99)), "99"},
 		{Node(&v1.Node{State: v1.StoreState_STORE_STATE_UP, StartTime: started}), "up"},
-		{Node(&v1.Node{State: v1.StoreState_STORE_STATE_UP}), "unreachable"},
+		{Node(&v1.Node{State: v1.StoreState_STORE_STATE_UP, Unreachable: true}), "unreachable"},
 		{Node(&v1.Node{State: v1.StoreState_STORE_STATE_DRAINING, Unreachable: true}), "draining,unreachable"},
 		{Node(&v1.Node{State: v1.StoreState_STORE_STATE_GONE, Unreachable: true}), "gone"},
 		{Node(&v1.Node{StartTime: started}), ""},

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm/keys"
-	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -22,7 +21,7 @@ func TestReadsPerClaimDoNotGrowWithTheBacklog(t *testing.T) {
 	const claims = 4000
 	for _, c := range []struct{ streams, backlog, rowsPerSeek int }{{1, 2000, 25}, {1, 8000, 25}, {20, 2000, 8}, {20, 8000, 8}, {100, 8000, 2}} {
 		engine := store.OpenMemory()
-		shard := store.NewShard(engine, 1, store.NewCache(256<<10, rows.CachedKinds...)) // about 1,000 rows
+		shard := store.NewShard(engine, 1, store.NewCache(256<<10, keys.KindReady, keys.KindLeased)) // about 1,000 rows
 		for i := range c.backlog + claims {
 			shard.Set(readyKey(i, c.streams), fmt.Append(nil, i))
 			if oldest := i - c.backlog; oldest >= 0 {

@@ -11,6 +11,8 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/fsm/search"
 	"github.com/carillon-scheduler/carillon/fsm/series"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -112,6 +114,28 @@ func ReadCancellation(r rows.Reader, e *storagev1.Execution) {
 		j := rows.ReadJob(r, e.Tenant, e.JobId)
 		e.FinishedMs = max(j.GetDeletedMs(), j.GetCreatedMs()) // the latter if the id has been reused
 	}
+}
+
+// ReadNextRetry gives a pending execution the retry policy that its next attempt would have under
+// the current settings of its queue. It does nothing if e is nil, running or finished.
+func ReadNextRetry(r rows.Reader, e *storagev1.Execution) {
+	switch e.GetState() {
+	case storagev1.ExecutionState_EXECUTION_STATE_WAITING, storagev1.ExecutionState_EXECUTION_STATE_READY,
+		storagev1.ExecutionState_EXECUTION_STATE_RETRYING:
+		spec.PrepareRetry(e, settings.ReadRetry(r, e.Template))
+	default:
+	}
+}
+
+// CurrentDefinition returns the template that the dead letter e would adopt from its job, or nil if there is none. outdated lists the
+// settings that e lacks until then.
+func CurrentDefinition(r rows.Reader, e *storagev1.Execution) (t *storagev1.Template, outdated []string) {
+	j := rows.ReadJob(r, e.Tenant, e.JobId)
+	if j.GetIncarnation() != e.Incarnation || j.State == storagev1.JobState_JOB_STATE_DELETED {
+		return nil, nil
+	}
+	t = search.CurrentTemplate(r, e, j)
+	return t, spec.OutdatedFields(e, t, j.Version)
 }
 
 // LiveExecutionKeys returns the row keys of up to limit held, retrying, ready or

@@ -139,6 +139,11 @@ type History struct {
 // maxHistoryRows bounds the rows that one page of history reads.
 const maxHistoryRows = 20_000
 
+// ReadHistory returns a page of up to limit items of a job's history, of all its incarnations that are still kept.
+func ReadHistory(r rows.Reader, tenant, jobID string, cursor []byte, limit int) *History {
+	return ReadSelectedHistory(r, keys.JobRef{Tenant: tenant, JobID: jobID}, nil, false, cursor, limit)
+}
+
 // ReadSelectedHistory is ReadHistory with an optional selection and order. Unless where is nil, the page has only the executions that
 // match, so it may be short or empty and still have a next cursor.
 func ReadSelectedHistory(

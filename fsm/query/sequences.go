@@ -1,13 +1,23 @@
 package query
 
 import (
+	"strings"
+
 	"github.com/carillon-scheduler/carillon/fsm/filters"
 	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/fsm/search"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	"github.com/carillon-scheduler/carillon/internal/api/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
+
+// MayBeInSequence reports whether the id of an execution's job has a tag, and was not generated for a unique or debounce key.
+func MayBeInSequence(id keys.Identity) bool {
+	tag := keys.LeadingTag(id.JobID)
+	prefix, hasKeyedSuffix := strings.CutSuffix(id.JobID, spec.KeyedJobID("-", id.Incarnation))
+	return tag != "" && !(hasKeyedSuffix && len(prefix+"-") == len(idhash.KeyPrefix(tag, "", "", "")))
+}
 
 func isHead(r rows.Reader, e *storagev1.Execution) bool {
 	return e.Template.GetSequence() != nil && rows.ReadHead(r, e).GetPosition() == rows.Position(e)

@@ -7,6 +7,9 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
+// RecordsFigures reports whether a shard stores figures per task. A stale read of data from before version 0.5.0 may find that it does not.
+func RecordsFigures(meta *storagev1.Meta) bool { return meta.Level >= bound.FiguresLevel }
+
 // NoteFiguresMissing records that the attempts that ended in a period may not be in the figures. A shard remembers one such period, so the
 // previous one is extended, unless it ended more than a day earlier than any window can begin.
 func NoteFiguresMissing(m *storagev1.Meta, fromMS, toMS int64) {

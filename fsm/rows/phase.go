@@ -73,3 +73,8 @@ func JobWithPhase(r Reader, key []byte, phaseMS int64) *storagev1.Job {
 	}
 	return JobAt(r, key)
 }
+
+// ReadJobWithPhase is ReadJob for a caller that can guess the job's phase. A right guess saves a read.
+func ReadJobWithPhase(r Reader, job keys.JobRef, phaseMS int64) *storagev1.Job {
+	return JobWithPhase(r, keys.Job(job.Tenant, job.JobID), phaseMS)
+}

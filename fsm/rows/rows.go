@@ -121,6 +121,15 @@ func ReadMeta(r Reader) *storagev1.Meta {
 	return meta
 }
 
+// SealOf returns the split that has sealed a shard, or nil. It is cheap enough to precede every read.
+func SealOf(r Reader) *storagev1.Split {
+	meta, _ := r.Get(keys.Meta())
+	if seal, _ := FieldBytes(meta, MetaSeal); seal == nil {
+		return nil
+	}
+	return ReadMeta(r).Split
+}
+
 // UnsupportedLevel is the panic value of Apply and Open when the shard needs a newer
 // binary.
 type UnsupportedLevel struct{ Shard, Level uint32 }

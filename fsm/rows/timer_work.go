@@ -62,6 +62,11 @@ func ScheduledWork(id keys.Identity, offsetMS int64, t *storagev1.Template) Time
 	return TimerWork{ReadyKey: key, LeaseBytes: scheduledLeaseBytes(key, t.SizeVT()+int(t.GetBlobSize())), CanWait: canWait(t)}
 }
 
+// NewJobWork returns the work of a one-shot job that is about to be created for atMS. Its ready key lacks the incarnation.
+func NewJobWork(c *storagev1.CreateJob, atMS int64) TimerWork {
+	return ScheduledWork(keys.Identity{Tenant: c.Tenant, JobID: c.JobId, NominalMS: atMS}, 0, c.Template)
+}
+
 func scheduledLeaseBytes(readyKey []byte, templateBytes int) int {
 	return LeaseOverheadBytes + 3*len(readyKey) + templateBytes
 }

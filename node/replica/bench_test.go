@@ -13,6 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -104,7 +105,7 @@ func BenchmarkParallelApply(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			var inTurns atomic.Int64
 			cfg := testConfig("a")
-			cfg.OpenMachine, cfg.HandOffWrites, cfg.Cache = openFSM, handOffWrites, store.NewCache(32<<20, rows.CachedKinds...)
+			cfg.OpenMachine, cfg.HandOffWrites, cfg.Cache = openFSM, handOffWrites, store.NewCache(32<<20, keys.KindReady, keys.KindLeased)
 			cfg.Hooks.Turn = func(took time.Duration) { inTurns.Add(int64(took)) }
 			h := benchHost(b, shards, cfg)
 			used, total := cpu(b), float64(b.N*shards*jobs)

@@ -39,7 +39,7 @@ var importLimits = []struct{ from, within, only string }{
 	{"internal/base/...", "...", "internal/base/..."},
 	{"internal/api/...", "...", "internal/{api,base}/... proto/..."},
 	{"internal/text/...", "internal/...", "internal/{text,api,base}/..."},
-	{"node/dispatch/internal/{timers,fair,shares}", "node/dispatch/...", "node/dispatch/internal/timing"},
+	{"node/dispatch/{internal/timers,fair,shares}", "node/dispatch/...", "node/dispatch/internal/timing"},
 	{"cli/... client/clienttest", serverPackages, "node node/{peer,rescue,testnode,backup/restore}"},
 }
 

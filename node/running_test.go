@@ -9,6 +9,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/dispatch/shares"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
@@ -57,7 +58,7 @@ func TestWorkIsNotSettledWhenAClaimComesMeanwhile(t *testing.T) {
 // onPermitRequest calls itself and reports that nothing is throttled.
 type onPermitRequest func()
 
-func (f onPermitRequest) Ask(context.Context) *dispatch.Asking {
+func (f onPermitRequest) Ask(context.Context) *shares.Asking {
 	f()
 	return nil
 }

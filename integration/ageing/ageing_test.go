@@ -59,9 +59,9 @@ func valuesOf(samples []sample, measure string) (values []int) {
 
 // cachingPackages allocate for bounded caches that this workload is too small to fill, or whose entries expire by the real clock.
 var cachingPackages = []string{
-	"node/dispatch/internal/shares", "fsm/permits", "fsm/internal/executions", // up to 4,096 full token buckets in a shard
+	"node/dispatch/shares", "fsm/permits", "fsm/internal/executions", // up to 4,096 full token buckets in a shard
 	"node/dispatch/internal/ready", // recent starts, and recently polled queues
-	"store", "node/replica", // rows and log entries
+	"store", "node/replica",        // rows and log entries
 	"internal/base/h2conn", "client/internal/transport", // recently closed connections; open ones show as goroutines
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/dispatch/fair"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/shard/backend"
 )
@@ -28,7 +29,7 @@ func TestCaseW6SharesBesideAFlood(t *testing.T) {
 	play(t, testtier.Size(1, 2), func(s *script) {
 		s.withUsualDispatchers()
 		const looked = 2000
-		weights := dispatch.DefaultShares().Weights
+		weights := fair.DefaultShares().Weights
 		part := func(priority int) float64 {
 			return float64(weights[priority]) / float64(weights[9]+weights[5]+weights[2])
 		}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/dispatch/shares"
 	"github.com/carillon-scheduler/carillon/shard"
 )
 
@@ -34,13 +35,13 @@ func (a *asker) ask() {
 	}
 	a.n.c.count(PermitsAsked)
 	m := a.n.shards.Current()
-	asking := dispatch.NewAsking(wants, m.Shards(), m.ShardOf)
+	asking := shares.NewAsking(wants, m.Shards(), m.ShardOf)
 	asking.SetMapVersion(m.Version())
 	a.carry(asking)
 }
 
 // carry sends the next batch of messages in a round of permit requests. It gives up on responses after one second.
-func (a *asker) carry(asking *dispatch.Asking) {
+func (a *asker) carry(asking *shares.Asking) {
 	words := asking.Next()
 	if len(words) == 0 {
 		a.rest = asking.Rest(a.rest)
@@ -73,7 +74,7 @@ func (a *asker) carry(asking *dispatch.Asking) {
 }
 
 // askAfter starts the next round after the delay left, or earlier if there are spare permits.
-func (a *asker) askAfter(last *dispatch.Asking, left time.Duration) {
+func (a *asker) askAfter(last *shares.Asking, left time.Duration) {
 	a.n.after(dispatch.AskingPace.Microseconds(), func() {
 		if left -= dispatch.AskingPace; left <= 0 || last.Spares(a.n.dispatcher.real.Wants()) {
 			a.ask()

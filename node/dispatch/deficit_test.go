@@ -11,6 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/dispatch/shares"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/shard/backend"
 )
@@ -18,12 +19,12 @@ import (
 // ask gets the shards what they want of limits, as a node does.
 func (w *world) ask() { w.exchangePermits(w.do) }
 
-func (w *world) exchangePermits(do func(uint32, *storagev1.Command) result.Result) *dispatch.Asking {
+func (w *world) exchangePermits(do func(uint32, *storagev1.Command) result.Result) *shares.Asking {
 	var shards []uint32
 	for _, sh := range w.shards {
 		shards = append(shards, sh.id)
 	}
-	asking := dispatch.NewAsking(w.d.Wants(), shards, w.ShardOf)
+	asking := shares.NewAsking(w.d.Wants(), shards, w.ShardOf)
 	for words := asking.Next(); len(words) > 0; words = asking.Next() {
 		results := make([]result.Result, len(words))
 		for i, word := range words {
@@ -309,10 +310,10 @@ func TestTheRateDoesNotWaitWhereConcurrencyIsLacking(t *testing.T) {
 		time.Sleep(time.Second)
 		w.poll("a", 1, time.Second)
 		wants := w.d.Wants()
-		if len(wants) != 4 || slices.ContainsFunc(wants, func(want dispatch.Want) bool {
+		if len(wants) != 4 || slices.ContainsFunc(wants, func(want shares.Want) bool {
 			return !want.Parts || want.OwedParts || want.PassedOver != want.OwedConcurrency
 		}) ||
-			!slices.ContainsFunc(wants, func(want dispatch.Want) bool { return want.OwedConcurrency }) {
+			!slices.ContainsFunc(wants, func(want shares.Want) bool { return want.OwedConcurrency }) {
 			t.Errorf("wants are %+v", wants)
 		}
 	})
@@ -336,7 +337,7 @@ func TestStrictPriorityGoesBeforeWhoIsOverdue(t *testing.T) {
 		w.create(in(2, job{tenant: "urgent", priority: 9}))
 		w.poll("b", 1, time.Second)
 		wants := w.d.Wants()
-		if len(wants) != 3 || slices.ContainsFunc(wants, func(want dispatch.Want) bool { return want.PassedOver != (want.Shard == 2) }) {
+		if len(wants) != 3 || slices.ContainsFunc(wants, func(want shares.Want) bool { return want.PassedOver != (want.Shard == 2) }) {
 			t.Errorf("wants are %+v", wants)
 		}
 	})
@@ -350,8 +351,8 @@ func TestWhoIsPassedOverWaitsAsLongAsItsLeader(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		w.poll("a", 1, time.Second)
 		wants := w.d.Wants()
-		i := slices.IndexFunc(wants, func(want dispatch.Want) bool { return want.PassedOver })
-		if i < 0 || slices.ContainsFunc(wants, func(other dispatch.Want) bool { return !other.PassedOver && other.OldestMS-9000 < wants[i].OldestMS }) {
+		i := slices.IndexFunc(wants, func(want shares.Want) bool { return want.PassedOver })
+		if i < 0 || slices.ContainsFunc(wants, func(other shares.Want) bool { return !other.PassedOver && other.OldestMS-9000 < wants[i].OldestMS }) {
 			t.Fatalf("wants are %+v", wants)
 		}
 		w.permit(wants[i].Shard, 1, 2, 1, 0)
@@ -363,7 +364,7 @@ func TestWhoIsPassedOverWaitsAsLongAsItsLeader(t *testing.T) {
 		}
 		w.poll("c", 1, time.Second)
 		wants = w.d.Wants()
-		if len(wants) == 0 || slices.ContainsFunc(wants, func(want dispatch.Want) bool { return !want.PassedOver || want.OldestMS < turnMS }) {
+		if len(wants) == 0 || slices.ContainsFunc(wants, func(want shares.Want) bool { return !want.PassedOver || want.OldestMS < turnMS }) {
 			t.Errorf("a second after a turn at %d wants are %+v", turnMS, wants)
 		}
 	})

@@ -15,8 +15,8 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
+	"github.com/carillon-scheduler/carillon/node/dispatch/shares"
 )
 
 // Dispatcher assigns the executions of the shards that one node leads to waiting polls. It holds the lock, connects the
@@ -285,7 +285,7 @@ func (d *Dispatcher) SetBusy(busy bool) {
 
 // Wants returns the demand of every shard led here for each limit that throttles at least one of them. It returns nil
 // if all have enough permits. Calling it also advances the time slices by which leaders alternate.
-func (d *Dispatcher) Wants() (wants []Want) {
+func (d *Dispatcher) Wants() (wants []shares.Want) {
 	now := d.cfg.Clock()
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -10,15 +10,15 @@
 //
 // # Parts
 //
-// This package has the lock, the planner and the loader. The decisions are made under internal, where imports point down this list:
+// This package has the lock, the planner and the loader. The decisions are made in the packages below it, where imports point down this
+// list:
 //
-//   - polls holds the waiting polls and the interest of other nodes, and matches polls with work.
-//   - ready caches the executions that are next in line, withholds those that a limit throttles, and picks among the rest.
-//   - scan reads the ready rows that package ready asks for.
-//   - leases finds the active leases of a claim, and queues undelivered ones for release.
-//   - timers mirrors a shard's first timers and sorts the due ones by flow, and tick decides when they count as due.
-//   - fair orders queues, priorities, tenants and fairness keys, and tally counts their executions.
-//   - permits mirrors a shard's share of each limit, and obtains more.
+//   - polls holds the waiting polls and the interest of other nodes, and matches polls with work. It also finds the active leases of a
+//     claim, and queues undelivered ones for release.
+//   - ready reads and caches the executions that are next in line, withholds those that a limit throttles, and picks among the rest.
+//   - timers mirrors a shard's first timers, and sorts the due ones by flow.
+//   - fair orders queues, priorities, tenants and fairness keys.
+//   - shares mirrors a shard's share of each limit, and obtains more.
 //   - timing is the table of fixed durations.
 //
 // # How a poll is filled

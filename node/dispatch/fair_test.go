@@ -9,6 +9,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/dispatch/fair"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/shard/backend"
 )
@@ -79,7 +80,7 @@ func TestPrioritiesHaveTheirShares(t *testing.T) {
 			for _, shards := range []int{1, 8} {
 				t.Run(fmt.Sprint(name, ", polls of ", most, ", shards ", shards), func(t *testing.T) {
 					inWorld(t, shards, dispatch.Config{}, func(t *testing.T, w *world) {
-						weights := dispatch.DefaultShares().Weights
+						weights := fair.DefaultShares().Weights
 						if shares != nil {
 							weights = own
 							w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Shares: shares}})

@@ -7,10 +7,11 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/dispatch/fair"
 )
 
 // checkLoads compares what some parties, and all together, have.
-func (w *world) checkLoads(when string, all dispatch.Load, want map[dispatch.Party]dispatch.Load) {
+func (w *world) checkLoads(when string, all dispatch.Load, want map[fair.Party]dispatch.Load) {
 	w.t.Helper()
 	got, sum := w.d.Loads()
 	if sum != all {
@@ -31,7 +32,7 @@ func (w *world) checkLoads(when string, all dispatch.Load, want map[dispatch.Par
 func TestLoadsOfTenantsAndKeys(t *testing.T) {
 	inWorld(t, 4, dispatch.Config{}, func(t *testing.T, w *world) {
 		type (
-			party = dispatch.Party
+			party = fair.Party
 			load  = dispatch.Load
 		)
 		acme, hot, cold, other := party{Tenant: "acme"}, party{Tenant: "acme", Queue: "q", Key: "hot"}, party{Tenant: "acme", Queue: "q", Key: "cold"}, party{Tenant: "other"}
@@ -83,10 +84,10 @@ func TestHotKeyAmongManyOthers(t *testing.T) {
 			if len(loads) > 7*1024 {
 				t.Errorf("%s: %d parties are remembered", when, len(loads))
 			}
-			if got := n(loads[dispatch.Party{Tenant: "default"}]); n(all) != int64(len(jobs)) || got != n(all) {
+			if got := n(loads[fair.Party{Tenant: "default"}]); n(all) != int64(len(jobs)) || got != n(all) {
 				t.Errorf("%s: %d in all, %d of the only tenant; there are %d", when, n(all), got, len(jobs))
 			}
-			if got := n(loads[dispatch.Party{Tenant: "default", Queue: "q", Key: "hot"}]); got < others/10*9/10 || got > others/10 {
+			if got := n(loads[fair.Party{Tenant: "default", Queue: "q", Key: "hot"}]); got < others/10*9/10 || got > others/10 {
 				t.Errorf("%s: the hot key has %d of %d", when, got, others/10)
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/node/dispatch/fair"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 )
@@ -137,8 +138,8 @@ type Load struct{ Started, Ready int64 }
 
 // Loads returns the load of each tenant and fairness key in the shards led here, and the total. It holds the lock only
 // while it copies one tally at a time.
-func (d *Dispatcher) Loads() (loads map[Party]Load, all Load) {
-	loads = map[Party]Load{}
+func (d *Dispatcher) Loads() (loads map[fair.Party]Load, all Load) {
+	loads = map[fair.Party]Load{}
 	for i := range len(d.polls.Starts) {
 		d.mu.Lock()
 		started := d.polls.Starts.Period(i, d.cfg.Clock())
@@ -167,8 +168,8 @@ type ShardBacklog struct {
 
 // Backlogs returns the number of ready executions of each tenant in each queue, in the shards led here, and their sum in each
 // shard. It holds the lock only while it copies one tally at a time.
-func (d *Dispatcher) Backlogs() (byParty map[Party]int64, shards map[uint32]ShardBacklog) {
-	byParty, shards = map[Party]int64{}, map[uint32]ShardBacklog{}
+func (d *Dispatcher) Backlogs() (byParty map[fair.Party]int64, shards map[uint32]ShardBacklog) {
+	byParty, shards = map[fair.Party]int64{}, map[uint32]ShardBacklog{}
 	d.eachBacklog(func(b *ready.Backlog) *ready.Tally { return &b.ByQueue }, func(id uint32, backlog ready.Tally, isCounted bool) {
 		var sum int64
 		for p, n := range backlog.Of {

@@ -7,6 +7,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/dispatch/shares"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
@@ -65,7 +66,7 @@ type ClockWork struct {
 	Tombstones interface{ RemoveExpired(context.Context) }
 	// Permits requests permits for throttled executions once. It returns nil if no execution is throttled.
 	Permits interface {
-		Ask(context.Context) *dispatch.Asking
+		Ask(context.Context) *shares.Asking
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/dispatch/fair"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	"github.com/carillon-scheduler/carillon/shard/backend"
 )
@@ -69,11 +70,11 @@ func (st *Status) loads() *clusterv1.Loads {
 
 // addLoads sums the loads that the nodes reported, and adds the hottest tenants and fairness keys to status.
 func addLoads(status *backend.ClusterStatus, responses []*clusterv1.NodeStatusResponse, top int) {
-	sums := map[dispatch.Party]backend.HotSpot{}
+	sums := map[fair.Party]backend.HotSpot{}
 	for _, a := range responses {
 		status.Started += a.GetLoads().GetStarted()
 		for _, l := range a.GetLoads().GetParties() {
-			p := dispatch.Party{Tenant: l.GetTenant(), Queue: l.GetQueue(), Key: l.GetFairnessKey()}
+			p := fair.Party{Tenant: l.GetTenant(), Queue: l.GetQueue(), Key: l.GetFairnessKey()}
 			sum := sums[p]
 			sums[p] = backend.HotSpot{
 				Tenant: p.Tenant, Queue: p.Queue, FairnessKey: p.Key, Started: sum.Started + l.GetStarted(), Ready: sum.Ready + l.GetReady(),

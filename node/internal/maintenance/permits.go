@@ -9,6 +9,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/dispatch/shares"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/shard"
@@ -18,10 +19,10 @@ import (
 // of it. The next step must still report what the other shards accepted, or no permits would move between them.
 const permitsTimeout = time.Second
 
-// Permits obtains rate and concurrency permits for the shards that this node leads. A dispatch.Asking produces the commands that
+// Permits obtains rate and concurrency permits for the shards that this node leads. A shares.Asking produces the commands that
 // pass between those shards and each limit's coordinator, and Permits proposes them.
 type Permits struct {
-	wants    func() []dispatch.Want
+	wants    func() []shares.Want
 	shards   *shard.LiveMap
 	doAll    func(ctx context.Context, cmds []shard.Command) []shard.Outcome
 	failures *Failures
@@ -33,7 +34,7 @@ type Permits struct {
 // NewPermits returns a Permits for the shards in local.
 func NewPermits(local *hosted.Shards, proposer shard.Proposer, failures *Failures) *Permits {
 	return &Permits{
-		wants: func() []dispatch.Want { return local.Dispatcher.Wants() }, shards: local.Map,
+		wants: func() []shares.Want { return local.Dispatcher.Wants() }, shards: local.Map,
 		doAll: proposer.DoAll, failures: failures, wake: loop.NewSignal(),
 	}
 }
@@ -56,7 +57,7 @@ func (p *Permits) Run(ctx context.Context) error {
 }
 
 // backOff waits between two exchanges. It returns after left, or earlier if a shard has permits to spare.
-func (p *Permits) backOff(ctx context.Context, exchange *dispatch.Asking, left time.Duration) error {
+func (p *Permits) backOff(ctx context.Context, exchange *shares.Asking, left time.Duration) error {
 	for {
 		err := loop.Sleep(ctx, dispatch.AskingPace)
 		if left -= dispatch.AskingPace; err != nil || left <= 0 || exchange.Spares(p.wants()) {
@@ -66,7 +67,7 @@ func (p *Permits) backOff(ctx context.Context, exchange *dispatch.Asking, left t
 }
 
 // Ask runs one exchange for the dispatcher's current demand and returns it. It returns nil if there is no demand.
-func (p *Permits) Ask(ctx context.Context) *dispatch.Asking {
+func (p *Permits) Ask(ctx context.Context) *shares.Asking {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	wants := p.wants()
@@ -74,7 +75,7 @@ func (p *Permits) Ask(ctx context.Context) *dispatch.Asking {
 		return nil
 	}
 	m := p.shards.Current()
-	exchange := dispatch.NewAsking(wants, m.Shards(), m.ShardOf)
+	exchange := shares.NewAsking(wants, m.Shards(), m.ShardOf)
 	exchange.SetMapVersion(m.Version())
 	if err := p.runExchange(ctx, exchange); err != nil {
 		p.failures.report(ctx, workPermits, "could not obtain permits for limited queues; will retry", "error", err)
@@ -84,7 +85,7 @@ func (p *Permits) Ask(ctx context.Context) *dispatch.Asking {
 
 // runExchange proposes the commands of an exchange, step by step, until it is complete. It returns the errors of all commands
 // that failed.
-func (p *Permits) runExchange(ctx context.Context, exchange *dispatch.Asking) (err error) {
+func (p *Permits) runExchange(ctx context.Context, exchange *shares.Asking) (err error) {
 	for messages := exchange.Next(); len(messages) > 0; messages = exchange.Next() {
 		cmds, results := make([]shard.Command, len(messages)), make([]result.Result, len(messages))
 		for i, w := range messages {

@@ -11,6 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/dispatch/shares"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/shard"
 )
@@ -18,13 +19,13 @@ import (
 // More limits than one command may be about are starved at once: all get their permits.
 func TestManyLimitsAreStarvedAtOnce(t *testing.T) {
 	const limits = 2*bound.MaxBatch + 1
-	var wants []dispatch.Want
+	var wants []shares.Want
 	for i := range limits {
-		wants = append(wants, dispatch.Want{Shard: 1, Of: storagev1.LimitOf_LIMIT_OF_TENANT, Name: fmt.Sprint("t", i), Era: 1, Parts: true})
+		wants = append(wants, shares.Want{Shard: 1, Of: storagev1.LimitOf_LIMIT_OF_TENANT, Name: fmt.Sprint("t", i), Era: 1, Parts: true})
 	}
 	taken := map[string]bool{}
 	p := &Permits{
-		wants: func() []dispatch.Want { return wants }, shards: shard.NewLiveMap(shard.EvenMap(1, 1)),
+		wants: func() []shares.Want { return wants }, shards: shard.NewLiveMap(shard.EvenMap(1, 1)),
 		doAll: func(_ context.Context, cmds []shard.Command) (outcomes []shard.Outcome) {
 			for _, c := range cmds {
 				outcomes = append(outcomes, shard.Outcome{Result: permit(c.Command, taken)})
@@ -32,7 +33,7 @@ func TestManyLimitsAreStarvedAtOnce(t *testing.T) {
 			return outcomes
 		},
 	}
-	if err := p.runExchange(t.Context(), dispatch.NewAsking(wants, p.shards.Shards(), p.shards.ShardOf)); err != nil {
+	if err := p.runExchange(t.Context(), shares.NewAsking(wants, p.shards.Shards(), p.shards.ShardOf)); err != nil {
 		t.Fatal(err)
 	}
 	if len(taken) != limits {
@@ -62,8 +63,8 @@ func TestAnUnreachableShardDoesNotBlockTheExchange(t *testing.T) {
 			}
 			return outcomes
 		}}
-		wants := []dispatch.Want{{Shard: 1, Of: storagev1.LimitOf_LIMIT_OF_QUEUE, Name: "q", Era: 1, Concurrency: 1}}
-		asking := dispatch.NewAsking(wants, []uint32{1, 2}, func(string, string) uint32 { return 1 })
+		wants := []shares.Want{{Shard: 1, Of: storagev1.LimitOf_LIMIT_OF_QUEUE, Name: "q", Era: 1, Concurrency: 1}}
+		asking := shares.NewAsking(wants, []uint32{1, 2}, func(string, string) uint32 { return 1 })
 		if err := p.runExchange(t.Context(), asking); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("the silent shard is not told of: %v", err)
 		}
@@ -95,29 +96,29 @@ func permit(c *storagev1.Command, taken map[string]bool) (r result.Result) {
 // While nothing changes askings grow rare. When the shard that has the permits runs dry the next one is not put off: they lay unused
 // for up to 160 ms at each such turn, a fifth of a rate.
 func TestSparePermitsEndTheBackoff(t *testing.T) {
-	rate, slots := dispatch.Want{Shard: 1, Parts: true}, dispatch.Want{Shard: 1, Concurrency: 5}
+	rate, slots := shares.Want{Shard: 1, Parts: true}, shares.Want{Shard: 1, Concurrency: 5}
 	for name, c := range map[string]struct {
-		asked, then dispatch.Want
+		asked, then shares.Want
 		granted     *storagev1.Grant
 		spares      bool
 	}{
 		"a rate is used":             {rate, rate, &storagev1.Grant{Parts: 1}, false},
-		"a rate is used no more":     {rate, dispatch.Want{Shard: 1}, &storagev1.Grant{Parts: 1}, true},
-		"nothing of a rate was got":  {rate, dispatch.Want{Shard: 1}, &storagev1.Grant{}, false},
-		"a rate was not asked for":   {dispatch.Want{Shard: 1}, dispatch.Want{Shard: 1}, &storagev1.Grant{Parts: 1}, false},
-		"all slots are used":         {slots, dispatch.Want{Shard: 1, Concurrency: 2}, &storagev1.Grant{Concurrency: 2}, false},
-		"a slot is used no more":     {slots, dispatch.Want{Shard: 1, Concurrency: 1}, &storagev1.Grant{Concurrency: 2}, true},
+		"a rate is used no more":     {rate, shares.Want{Shard: 1}, &storagev1.Grant{Parts: 1}, true},
+		"nothing of a rate was got":  {rate, shares.Want{Shard: 1}, &storagev1.Grant{}, false},
+		"a rate was not asked for":   {shares.Want{Shard: 1}, shares.Want{Shard: 1}, &storagev1.Grant{Parts: 1}, false},
+		"all slots are used":         {slots, shares.Want{Shard: 1, Concurrency: 2}, &storagev1.Grant{Concurrency: 2}, false},
+		"a slot is used no more":     {slots, shares.Want{Shard: 1, Concurrency: 1}, &storagev1.Grant{Concurrency: 2}, true},
 		"more slots than were asked": {slots, slots, &storagev1.Grant{Concurrency: 9}, false},
-		"slots to give up are used":  {slots, dispatch.Want{Shard: 1, Concurrency: 5, Running: 3}, &storagev1.Grant{Concurrency: 1, HeldConcurrency: 3}, false},
-		"a slot to give up is free":  {slots, dispatch.Want{Shard: 1, Concurrency: 5, Running: 2}, &storagev1.Grant{Concurrency: 1, HeldConcurrency: 3}, true},
+		"slots to give up are used":  {slots, shares.Want{Shard: 1, Concurrency: 5, Running: 3}, &storagev1.Grant{Concurrency: 1, HeldConcurrency: 3}, false},
+		"a slot to give up is free":  {slots, shares.Want{Shard: 1, Concurrency: 5, Running: 2}, &storagev1.Grant{Concurrency: 1, HeldConcurrency: 3}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c.granted.Shard, c.granted.WantParts, c.granted.WantConcurrency = 1, c.asked.Parts, c.asked.Concurrency
-				asking := dispatch.NewAsking([]dispatch.Want{c.asked}, []uint32{1}, func(string, string) uint32 { return 1 })
+				asking := shares.NewAsking([]shares.Want{c.asked}, []uint32{1}, func(string, string) uint32 { return 1 })
 				asking.Next()
 				asking.Answered([]result.Result{{Items: []result.Item{{Grants: &storagev1.Grants{Shards: []*storagev1.Grant{c.granted}}}}}})
-				p := &Permits{wants: func() []dispatch.Want { return []dispatch.Want{c.then} }}
+				p := &Permits{wants: func() []shares.Want { return []shares.Want{c.then} }}
 				began, want := time.Now(), 8*dispatch.AskingPace
 				err := p.backOff(t.Context(), asking, want)
 				if c.spares {

@@ -11,7 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/control"
 	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/clock"
-	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/dispatch/shares"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/shard"
@@ -106,13 +106,13 @@ func TestASettingReachesTheChildrenOfASplit(t *testing.T) {
 
 func TestPermitsAreRequestedFromTheChildOfASplitCoordinator(t *testing.T) {
 	s := splitAfter(t, 1)
-	want := dispatch.Want{Shard: 2, Of: storagev1.LimitOf_LIMIT_OF_QUEUE, Name: "q", Concurrency: 1}
+	want := shares.Want{Shard: 2, Of: storagev1.LimitOf_LIMIT_OF_QUEUE, Name: "q", Concurrency: 1}
 	coordinator := func() uint32 { return s.local.Map.ShardOf(want.Of.String(), want.Name) }
 	for coordinator() != 1 {
 		want.Name += "q"
 	}
 	permits := NewPermits(s.local, s, s.failures)
-	permits.wants = func() []dispatch.Want { return []dispatch.Want{want} }
+	permits.wants = func() []shares.Want { return []shares.Want{want} }
 	for range 3 {
 		permits.Ask(t.Context())
 	}

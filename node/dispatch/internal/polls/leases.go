@@ -8,7 +8,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/fsm/rows"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
+	"github.com/carillon-scheduler/carillon/node/dispatch/shares"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 

@@ -3,7 +3,7 @@ package polls
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
+	"github.com/carillon-scheduler/carillon/node/dispatch/shares"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 

@@ -5,7 +5,7 @@ import (
 	"container/list"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
+	"github.com/carillon-scheduler/carillon/node/dispatch/fair"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 )

@@ -12,9 +12,9 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
+	"github.com/carillon-scheduler/carillon/node/dispatch/shares"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/shard/backend"
 )

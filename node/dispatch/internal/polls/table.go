@@ -14,7 +14,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
+	"github.com/carillon-scheduler/carillon/node/dispatch/fair"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"

@@ -5,8 +5,8 @@ import (
 	"math/bits"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
+	"github.com/carillon-scheduler/carillon/node/dispatch/shares"
 )
 
 // A limit's coordinator divides permits evenly among the shards that request them and knows nothing about fair

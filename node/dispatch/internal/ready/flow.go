@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
+	"github.com/carillon-scheduler/carillon/node/dispatch/fair"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 )
 

@@ -19,9 +19,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
+	"github.com/carillon-scheduler/carillon/node/dispatch/fair"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
+	"github.com/carillon-scheduler/carillon/node/dispatch/shares"
 )
 
 // Config is what an Index needs from the dispatcher. MaxReady, Clock and ClockStands are those of dispatch.Config.

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/result"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
+	"github.com/carillon-scheduler/carillon/node/dispatch/fair"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 )
 

@@ -16,8 +16,8 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
+	"github.com/carillon-scheduler/carillon/node/dispatch/shares"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 

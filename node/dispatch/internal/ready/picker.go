@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/keys"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
+	"github.com/carillon-scheduler/carillon/node/dispatch/fair"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
+	"github.com/carillon-scheduler/carillon/node/dispatch/fair"
+	"github.com/carillon-scheduler/carillon/node/dispatch/shares"
 )
 
 // Workers is what the index knows about the polls of a queue. Package polls implements it.

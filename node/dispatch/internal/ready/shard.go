@@ -8,8 +8,8 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/fsm/query"
 	"github.com/carillon-scheduler/carillon/fsm/result"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
+	"github.com/carillon-scheduler/carillon/node/dispatch/shares"
 )
 
 // Shard is the index's state for one term as the leader of a shard.

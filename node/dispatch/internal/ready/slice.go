@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
+	"github.com/carillon-scheduler/carillon/node/dispatch/fair"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 )
 

@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/node/dispatch/fair"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	"github.com/carillon-scheduler/carillon/node/internal/backlog"
 )
@@ -57,18 +58,18 @@ func (sh *Shard) Late(nowMS int64, now time.Time, isSaturated func(queue string)
 
 // late returns the queue's backlog if it began before sinceMS, without the tenants and keys that are paused or have been throttled since.
 func (sq *shardQueue) late(sinceMS int64) backlog.Late {
-	sh, late, excluded := sq.shard, backlog.Late{OldestMS: sinceMS}, map[Party]bool{}
+	sh, late, excluded := sq.shard, backlog.Late{OldestMS: sinceMS}, map[fair.Party]bool{}
 	for tenant := range sh.settings.pausedTenants {
-		excluded[Party{Tenant: tenant, Queue: sq.queue.name}] = true
+		excluded[fair.Party{Tenant: tenant, Queue: sq.queue.name}] = true
 	}
 	for lvl := range sq.allLevels {
 		late.Jobs += lvl.depth
 		for _, f := range lvl.flows {
 			switch t := f.tenant; {
 			case t.throttledMS > sinceMS || sh.throttled.tenants[t] != nil:
-				excluded[Party{Tenant: t.name, Queue: sq.queue.name}] = true
+				excluded[fair.Party{Tenant: t.name, Queue: sq.queue.name}] = true
 			case f.throttledMS > sinceMS || sh.throttled.flows[f] != nil:
-				excluded[Party{Tenant: t.name, Queue: sq.queue.name, Key: f.name}] = true
+				excluded[fair.Party{Tenant: t.name, Queue: sq.queue.name, Key: f.name}] = true
 			default:
 				late.OldestMS = f.oldestMS(late.OldestMS)
 			}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/node/dispatch/fair"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -18,26 +19,23 @@ const (
 	startPeriods = 6
 )
 
-// Party identifies a tenant or, if Key is set, one of the tenant's fairness keys in a queue.
-type Party struct{ Tenant, Queue, Key string }
-
 // Tally counts executions by Party in bounded memory. Counts are exact up to maxTallyEntries entries. Beyond that the
 // smallest are dropped and restart from zero, so no count is ever too high and the largest survive. All is the total,
 // including dropped entries.
 type Tally struct {
 	All int64
-	Of  map[Party]int64
+	Of  map[fair.Party]int64
 }
 
 // Add adds n, which may be negative, to a tenant and to its fairness key if there is one.
 func (t *Tally) Add(queue, tenant, key string, n int64) {
 	if t.Of == nil {
-		t.Of = map[Party]int64{}
+		t.Of = map[fair.Party]int64{}
 	}
 	t.All = max(0, t.All+n)
-	t.addTo(Party{Tenant: tenant}, n)
+	t.addTo(fair.Party{Tenant: tenant}, n)
 	if key != "" {
-		t.addTo(Party{tenant, queue, key}, n)
+		t.addTo(fair.Party{Tenant: tenant, Queue: queue, Key: key}, n)
 	}
 }
 
@@ -55,7 +53,7 @@ func (t *Tally) addLeases(leases []*storagev1.Execution) {
 	}
 }
 
-func (t *Tally) addTo(p Party, n int64) {
+func (t *Tally) addTo(p fair.Party, n int64) {
 	if n += t.Of[p]; n <= 0 {
 		delete(t.Of, p)
 		return
@@ -68,8 +66,8 @@ func (t *Tally) addTo(p Party, n int64) {
 // shrink drops the half of the entries with the smallest counts.
 func (t *Tally) shrink() {
 	median := slices.Sorted(maps.Values(t.Of))[len(t.Of)/2]
-	maps.DeleteFunc(t.Of, func(_ Party, n int64) bool { return n < median })
-	maps.DeleteFunc(t.Of, func(_ Party, n int64) bool { return n == median && len(t.Of) > maxTallyEntries/2 })
+	maps.DeleteFunc(t.Of, func(_ fair.Party, n int64) bool { return n < median })
+	maps.DeleteFunc(t.Of, func(_ fair.Party, n int64) bool { return n == median && len(t.Of) > maxTallyEntries/2 })
 }
 
 // Starts is a ring of tallies of the leases granted in the latest periods.
@@ -108,7 +106,7 @@ type Backlog struct{ ByKey, ByQueue Tally }
 func (b *Backlog) Add(queue, tenant, key string, n int64) {
 	b.ByKey.Add(queue, tenant, key, n)
 	if b.ByQueue.All = b.ByKey.All; b.ByQueue.Of == nil {
-		b.ByQueue.Of = map[Party]int64{}
+		b.ByQueue.Of = map[fair.Party]int64{}
 	}
-	b.ByQueue.addTo(Party{Tenant: tenant, Queue: queue}, n)
+	b.ByQueue.addTo(fair.Party{Tenant: tenant, Queue: queue}, n)
 }

@@ -1,6 +1,6 @@
 package ready
 
-import "github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
+import "github.com/carillon-scheduler/carillon/node/dispatch/fair"
 
 // tenantFlows holds the flows of one tenant in a level.
 type tenantFlows struct {

@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/result"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/shares"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
+	"github.com/carillon-scheduler/carillon/node/dispatch/shares"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 

@@ -1,6 +1,8 @@
 // Package shares mirrors each shard's share of the cluster's concurrency and rate limits, and obtains more from the limits' coordinators.
 //
 // It knows nothing about waiting work: package ready asks it what may start. It has no clock and no lock.
+//
+// The package is not stable: any release may change it.
 package shares
 
 import (

@@ -40,7 +40,8 @@ type Asking struct {
 	moved, unchanged bool
 }
 
-// NewAsking implements dispatch.NewAsking.
+// NewAsking starts an exchange for the result of Dispatcher.Wants. shards lists all shards of the cluster in order.
+// shardOf maps a job to its shard, and is also applied to a limit's kind and name to find its coordinator.
 func NewAsking(wants []Want, shards []uint32, shardOf func(tenant, jobID string) uint32) *Asking {
 	a := &Asking{shardOf: shardOf, requests: map[Name]*storagev1.AskItem{}}
 	for _, w := range wants {

@@ -2,9 +2,14 @@
 //
 // There are four tiers: a poll's queues (Mix), a queue's priorities (Priorities), a priority's tenants and a tenant's fairness keys (Heap).
 // Each class has an Account, which all shards on the node share. Packages ready and polls call it. It has no clock and no lock.
+//
+// The package is not stable: any release may change it.
 package fair
 
 import "maps"
+
+// Party identifies a tenant or, if Key is set, one of the tenant's fairness keys in a queue.
+type Party struct{ Tenant, Queue, Key string }
 
 // Account is the fair-queueing state of one class. Its pass is the virtual time at which its next pick starts. The
 // class with the lowest pass goes next, and each pick adds pickCost divided by the class's weight. A class that becomes

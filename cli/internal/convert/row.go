@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/internal/api/taskname"
 	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -149,7 +150,7 @@ func (r row) setPayload(job *carillonv1.JobSpec) error {
 		}
 		job.Payload, job.ContentType = b.Bytes(), "application/json"
 	case r[columnCommand] != "":
-		job.Payload, job.ContentType, job.Queue = []byte(r[columnCommand]), ScriptType, cmp.Or(job.Queue, crontabQueue)
+		job.Payload, job.ContentType, job.Queue = []byte(r[columnCommand]), taskname.ScriptType, cmp.Or(job.Queue, crontabQueue)
 	default:
 		job.Payload = []byte(r[columnPayload])
 	}

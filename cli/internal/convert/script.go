@@ -7,11 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/internal/text/jobtitle"
+	"github.com/carillon-scheduler/carillon/internal/api/taskname"
 )
-
-// ScriptType is the content type of a payload that is a shell script.
-const ScriptType = jobtitle.ScriptType
 
 // defaultShell is the shell of cron and of the worker that runs the scripts.
 const defaultShell = "/bin/sh"
@@ -67,7 +64,7 @@ func (w *scriptWriter) entry(e *Entry) error {
 	if w.Source != "" {
 		queue += "@" + w.Source
 	}
-	e.Job.Queue, e.Job.Payload, e.Job.ContentType = cmp.Or(w.Queue, queue), []byte(w.env.script(e.Command, e.Input)), ScriptType
+	e.Job.Queue, e.Job.Payload, e.Job.ContentType = cmp.Or(w.Queue, queue), []byte(w.env.script(e.Command, e.Input)), taskname.ScriptType
 	if e.User != "" {
 		w.noteOnce(e.Line, "commands run as the worker's user; to keep the user %s, run the workers of the queue %s under that account",
 			e.User, e.Job.Queue)

@@ -19,6 +19,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/manifest"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/cron"
+	"github.com/carillon-scheduler/carillon/internal/api/taskname"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -132,7 +133,7 @@ func printNextSteps(to output.Notices, result *convert.Result, source string) er
 	for _, job := range result.Jobs {
 		queue := cmp.Or(job.GetQueue(), "default")
 		soFar, seen := onlyScripts[queue]
-		onlyScripts[queue] = (soFar || !seen) && job.GetContentType() == convert.ScriptType
+		onlyScripts[queue] = (soFar || !seen) && job.GetContentType() == taskname.ScriptType
 	}
 	lines := []string{fmt.Sprintf("Jobs converted from %s: %d. Each runs when a worker hands its payload to a program:", result.Format, len(result.Jobs))}
 	queues := slices.Sorted(maps.Keys(onlyScripts))

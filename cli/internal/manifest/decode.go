@@ -366,7 +366,7 @@ func (d *decoder) duration(n *node, to *durationpb.Duration, path string) {
 		d.fault(n.line, path, "is %s; it must be a duration such as 90s, 1h30m or 7d", n)
 		return
 	}
-	length, err := ParseDuration(n.text)
+	length, err := userinput.ParseDuration(n.text)
 	if err != nil {
 		d.fault(n.line, path, "%s", err)
 		return

@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
+	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -223,16 +224,16 @@ func TestDurations(t *testing.T) {
 		"90s": "1m30s", "24h": "1d", "7d": "7d", "36h": "36h", "1h30m": "1h30m", "1.5s": "1.5s", "3600s": "1h", "0s": "0s", "60m": "1h", "10m": "10m",
 		"1ns": "1ns", "-24h": "-24h",
 	} {
-		d, err := ParseDuration(in)
+		d, err := userinput.ParseDuration(in)
 		if err != nil || FormatDuration(d) != want {
 			t.Errorf("%s is %s, want %s: %v", in, FormatDuration(d), want, err)
 		}
-		if again, err := ParseDuration(want); err != nil || again != d {
+		if again, err := userinput.ParseDuration(want); err != nil || again != d {
 			t.Errorf("%s is read as %s: %v", want, again, err)
 		}
 	}
 	for _, in := range []string{"", "5", "d", "200000d", "-200000d", "soon", "1M"} {
-		if d, err := ParseDuration(in); err == nil {
+		if d, err := userinput.ParseDuration(in); err == nil {
 			t.Errorf("%q is read as %s", in, d)
 		}
 	}

@@ -19,8 +19,6 @@ import (
 const (
 	// CronQueuePrefix begins the queues of carillon cron, whose payloads are commands.
 	CronQueuePrefix = taskname.CronQueuePrefix
-	// ScriptType is the content type of the scripts that carillon convert writes, whose last line is the command.
-	ScriptType = taskname.ScriptType
 	// OriginLabel holds the result of FormatOrigin.
 	OriginLabel = "carillon/origin"
 )

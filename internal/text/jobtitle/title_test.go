@@ -7,6 +7,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/api/idhash"
 	"github.com/carillon-scheduler/carillon/internal/api/jobid"
+	"github.com/carillon-scheduler/carillon/internal/api/taskname"
 )
 
 func TestATitleIsWhatTheCreatorWrote(t *testing.T) {
@@ -22,13 +23,13 @@ func TestATitleIsWhatTheCreatorWrote(t *testing.T) {
 		generated:               {ID: generated, ContentType: "text/plain", Payload: []byte("data")},
 		"a b\uFFFD[2J\uFFFD":    {ID: generated, Handler: "a\nb\x1b[2J\u202e"},
 		"ls \uFFFD|tab:3":       {ID: "a:ls-0123abcd", Queue: "cron@a", ContentType: "text/plain", Payload: []byte("ls \xff"), Origin: "tab:3"},
-		"ls -l":                 {ID: "ls-0123abcd-2", ContentType: ScriptType, Payload: []byte("export A='b'\nls -l")},
+		"ls -l":                 {ID: "ls-0123abcd-2", ContentType: taskname.ScriptType, Payload: []byte("export A='b'\nls -l")},
 		"order-42 / ship|post":  {ID: "{order-42}4B0oNDgRNRuF4B0o", ChildName: "ship", Handler: "post"},
 		"ship\uFFFD":            {ID: "{" + generated + "}4B0oNDgRNRuF4B0o", ChildName: "ship\u202e"},
 		"a, b, c":               {ID: generated, Steps: []string{"a", "b", "c"}},
 		"a, b, c and 1 more":    {ID: generated, Steps: []string{"a", "b", "c", "d"}},
 		"nightly":               {ID: "nightly", Steps: []string{"a"}},
-		"script":                {ID: "script", ContentType: ScriptType, Payload: []byte("ls")},
+		"script":                {ID: "script", ContentType: taskname.ScriptType, Payload: []byte("ls")},
 	} {
 		s := Summarize(d)
 		if got := strings.Join(append([]string{Of(s, d.ID)}, Details(s)...), "|"); got != want {

@@ -96,10 +96,7 @@ func withoutTrace(headers []*storagev1.KeyValue) []*storagev1.KeyValue {
 	return slices.DeleteFunc(slices.Clone(headers), isTraceHeader)
 }
 
-// KeyInID is the key hash of a job whose id was derived from its idempotency key.
-const KeyInID = jobid.KeyInID
-
-// HashKey is the hash of an idempotency key that came with an id: never 0, never KeyInID.
+// HashKey is the hash of an idempotency key that came with an id: never 0, never jobid.KeyInID.
 func HashKey(key string) uint64 {
 	var buf [256]byte
 	sum := sha256.Sum256(idhash.AppendPart(append(buf[:0], "carillon/create-key/1"...), key))

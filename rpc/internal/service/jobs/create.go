@@ -321,9 +321,9 @@ func identify(create *storagev1.CreateJob, retry *carillonv1.RetryPolicy, key, r
 		keyHash = propose.HashKey(propose.JobIDFromBatch(create.Tenant, requestID, index))
 	case create.JobId != "":
 	case key != "":
-		create.JobId, keyHash = propose.JobIDFromKey(create.Tenant, key), propose.KeyInID
+		create.JobId, keyHash = propose.JobIDFromKey(create.Tenant, key), jobid.KeyInID
 	case requestID != "":
-		create.JobId, keyHash = propose.JobIDFromBatch(create.Tenant, requestID, index), propose.KeyInID
+		create.JobId, keyHash = propose.JobIDFromBatch(create.Tenant, requestID, index), jobid.KeyInID
 	default:
 		create.JobId = jobid.New()
 	}

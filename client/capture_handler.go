@@ -10,7 +10,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// handler copies records to a Log and passes them on.
+// handler copies records to a capturedLog and passes them on.
 type handler struct {
 	next  slog.Handler
 	logOf func(context.Context) *capturedLog

@@ -12,7 +12,7 @@ import (
 // maxPiece limits the text that is added at once, because the lines that remain in the log share its memory.
 const maxPiece = 32 << 10
 
-// captureWriter splits a stream of bytes into the lines of a Log. It is safe for concurrent use, and never fails.
+// captureWriter splits a stream of bytes into the lines of a capturedLog. It is safe for concurrent use, and never fails.
 type captureWriter struct {
 	// Log may be nil, which discards everything.
 	Log    *capturedLog

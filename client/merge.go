@@ -95,7 +95,7 @@ func (m *merger[T]) Expect(n int) {
 // expects reports whether announced items may still arrive. The caller must hold m.mu.
 func (m *merger[T]) expects(now time.Time) bool { return m.expected > 0 && now.Before(m.expectedBy) }
 
-// Hold sets whether items wait for TakeHeld. They are still sent once they fill a batch or have waited for Limits.Hold.
+// Hold sets whether items wait for TakeHeld. They are still sent once they fill a batch or have waited for mergeLimits.Hold.
 func (m *merger[T]) Hold(held bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 )
 
 // CommandRows returns how many jobs, executions or other rows a command asks to work on, from
-// 1 to [MaxBatch]. Items that have a lower limit of their own count in proportion. Apply
+// 1 to [bound.MaxBatch]. Items that have a lower limit of their own count in proportion. Apply
 // bounds each command, and the leader bounds an entry by keeping this sum within MaxBatch.
 func CommandRows(c *storagev1.Command) int { return min(max(requestedRows(c), 1), bound.MaxBatch) }
 

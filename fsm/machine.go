@@ -18,8 +18,8 @@ import (
 func (m *Machine) Meta() *storagev1.Meta { return m.tx.Meta }
 
 // Apply applies a committed entry to s and returns one result per command. Invalid
-// commands get refusals. Apply panics, which stops the node, with [CorruptRow] if a
-// row cannot be decoded and with [UnsupportedLevel] if the log needs a newer binary. e
+// commands get refusals. Apply panics, which stops the node, with [keys.CorruptRow] if a
+// row cannot be decoded and with [rows.UnsupportedLevel] if the log needs a newer binary. e
 // must not be modified while the results are in use.
 func (m *Machine) Apply(s rows.State, index uint64, e *storagev1.Entry) ([]result.Result, result.Effects) {
 	if m.tx.Meta.Seal != nil {

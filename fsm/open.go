@@ -25,7 +25,7 @@ import (
 )
 
 // Machine is the state machine of one shard. It caches a few decoded rows, such as
-// settings and stop markers; everything else is in the [State] passed to Apply. It is
+// settings and stop markers; everything else is in the [rows.State] passed to Apply. It is
 // not safe for concurrent use. After a snapshot has replaced the shard's rows, call
 // [Open] again.
 type Machine struct {

@@ -10,7 +10,7 @@ import (
 // BeginHistory makes a shard that may have lost part of its log continue its fencing and
 // incarnation numbers above floor, invalidates the cursors into its events, revokes its
 // permits, and cancels its split unless that has sealed it. It must be called for every shard
-// of the cluster, and invalidates a [SplitCopy].
+// of the cluster, and invalidates a [partition.SplitCopy].
 //
 // The caller passes the time in microseconds, which exceeds every number issued before
 // because a shard issues fewer than a million a second. No Machine may be open on s.
@@ -30,7 +30,7 @@ func BeginHistory(s rows.State, floor uint64) {
 // microseconds, and raises the shard to MaxLevel. The shard keeps its events and its ancestry,
 // so its raft group must continue after the last applied index and term.
 //
-// It may be repeated, and changes nothing if it returns an error, such as [ErrCountersAhead].
+// It may be repeated, and changes nothing if it returns an error, such as [partition.ErrCountersAhead].
 // No Machine may be open on s.
 func BeginQuarantine(s rows.State, backupMS int64, nowMicros uint64) error {
 	if err := partition.Amend(s, backupMS, nowMicros); err != nil {

@@ -544,7 +544,7 @@ func limitEdges() map[string][]edge {
 		"throughput_window": nil, "throughput_sources": nil,
 		"identity_share": nil,                   // see guard_pools_test.go
 		"load_horizon":   nil, "load_work": nil, // see load_test.go
-		// Tested in disk_reserve_test.go, and in packages node and diskspace.
+		// Tested in disk_reserve_test.go, and in packages node and datadir.
 		"disk_reserve": nil,
 		// Tested in gzip_test.go and package httpserver.
 		"other_bytes": nil, "request_headers": nil, "slow_body": nil, "unread_answer": nil,

@@ -18,7 +18,7 @@ import (
 // proto files, and those that would add data to existing jobs while a tenant's stored bytes are used up or a disk is below its reserve. New
 // jobs and executions carry their own verdict; see backend.Admitter. It is safe for concurrent use.
 
-// quotaBackend is what a Gate guards.
+// quotaBackend is what a quotaGate guards.
 type quotaBackend struct {
 	shard.Source
 	shard.Proposer
@@ -34,7 +34,7 @@ type quotaGate struct {
 	storageFull func(shard uint32, tenant string) string
 }
 
-// newQuotaGate returns a gate in front of b. storageFull is rpc.Options.StorageFull.
+// newQuotaGate returns a gate in front of b. storageFull is Options.StorageFull.
 func newQuotaGate(b quotaBackend, storageFull func(shard uint32, tenant string) string) *quotaGate {
 	return &quotaGate{Admitter: b.Admitter, next: b, storageFull: storageFull}
 }

@@ -18,7 +18,7 @@ import (
 //
 // A sealed parent refuses a command as a whole and names the map version that replaces it. The Regrouper waits until the node has that map.
 // It then divides a command about jobs or leases among the children, waits for their first leaders, and merges the results as if the parent
-// had applied the command. Any other command, and any read, fails with *shard.Retired, because only its caller knows what it should mean
+// had applied the command. Any other command, and any read, fails with *Retired, because only its caller knows what it should mean
 // for two shards.
 //
 // A command is sent again only if it certainly had no effect. If one child applies its part and the other fails, the outcome of the whole
@@ -104,7 +104,7 @@ func (r *Regrouper) DoAll(ctx context.Context, cmds []Command, send Sender) []Ou
 }
 
 // View calls fn at most once, with the snapshot of a shard that open provides. If the shard has been split, it returns
-// *shard.Retired without calling fn. open must report a sealed shard in the same way.
+// *Retired without calling fn. open must report a sealed shard in the same way.
 func (r *Regrouper) View(ctx context.Context, id uint32, open func(func(rows.Reader) error) error, fn func(rows.Reader) error) error {
 	for {
 		if err := checkRetired(r.current(), id); err != nil {
@@ -126,7 +126,7 @@ func (r *Regrouper) View(ctx context.Context, id uint32, open func(func(rows.Rea
 	}
 }
 
-// checkRetired returns *shard.Retired if m knows that the shard has been split.
+// checkRetired returns *Retired if m knows that the shard has been split.
 func checkRetired(m *Map, id uint32) error {
 	if s, ok := m.SplitOf(id); ok {
 		return &Retired{Shard: id, Version: s.Version}
@@ -134,7 +134,7 @@ func checkRetired(m *Map, id uint32) error {
 	return nil
 }
 
-// UnlessSealed returns a function that calls fn, or fails with *shard.Retired if the rows are those of a sealed shard.
+// UnlessSealed returns a function that calls fn, or fails with *Retired if the rows are those of a sealed shard.
 func UnlessSealed(fn func(rows.Reader) error) func(rows.Reader) error {
 	return func(r rows.Reader) error {
 		if s := rows.SealOf(r); s != nil {

@@ -6,7 +6,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// EncryptionRecord names the cluster setting whose JSON value is an Encryption. Both are part of the stored format.
+// EncryptionRecord names the cluster setting whose JSON value is a ClusterEncryption. Both are part of the stored format.
 const EncryptionRecord = "encryption"
 
 // ClusterEncryption describes the cluster that was backed up, not the backup's own files.

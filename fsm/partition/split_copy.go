@@ -27,9 +27,9 @@ type SplitChildren struct{ Heir, Other SplitWriter }
 // Step moves the cursor, and Mirror repeats the parent's writes behind it. The caller must therefore
 // pass every write through Mirror, and commit the parent's rows, the children's rows and the result of
 // Encode together. If the parent changes in another way, as by a snapshot, it must empty the children
-// and start a new Copy.
+// and start a new SplitCopy.
 //
-// A Copy has a fixed size, and is not safe for concurrent use.
+// A SplitCopy has a fixed size, and is not safe for concurrent use.
 type SplitCopy struct {
 	split       *storagev1.Split
 	cursor      []byte

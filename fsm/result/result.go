@@ -1,5 +1,5 @@
 // Package result defines what applying a command returns: results, refusals and effects. The parts
-// of the state machine fill them in, and package fsm exports them. It has no state.
+// of the state machine fill them in. It has no state.
 //
 // The package is not stable: any release may change it.
 package result

@@ -40,7 +40,7 @@ const (
 	// and are more so that a lossy link stays unused.
 	probesToSwitch = 3
 	probesToReturn = 5
-	// lostTicks is how long a search runs before it reports Lost. abandonTicks is how long it continues without a call of Doubt.
+	// lostTicks is how long a search runs before it reports PathLost. abandonTicks is how long it continues without a call of Doubt.
 	lostTicks    = 30
 	abandonTicks = 40
 )
@@ -53,7 +53,7 @@ func (p Path) Scale(timeout time.Duration) time.Duration { return time.Duration(
 
 func (p Path) equal(other Path) bool { return slices.Equal(p, other) }
 
-// pathProbe asks the caller to make a connection to Addr on Path, and to report the result to Table.Probed.
+// pathProbe asks the caller to make a connection to Addr on Path, and to report the result to PathTable.Probed.
 type pathProbe struct {
 	Addr string
 	Path Path

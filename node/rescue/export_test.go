@@ -10,7 +10,7 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// The rescue tests start a node on the rescued directory. Package node imports this one, so they are in package admin_test and
+// The rescue tests start a node on the rescued directory. They are in package rescue_test and
 // reach the individual steps of a rescue through this file.
 
 func (r *Rescue) Dir() *datadir.Dir                { return r.dir }

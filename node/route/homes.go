@@ -28,7 +28,7 @@ const maxWorkers = 50_000
 // homeWorker identifies a worker together with the queues that it claims from.
 type homeWorker uint64
 
-// homeWorkerOf returns the Worker of a claim.
+// homeWorkerOf returns the homeWorker of a claim.
 func homeWorkerOf(name string, queues []string) homeWorker {
 	id := xxhash.Sum64String(name)
 	for _, queue := range queues {

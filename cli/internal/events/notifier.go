@@ -24,7 +24,7 @@ import (
 // This file declares the flags that configure notifications, and runs a notifier for each destination that they name. Run waits for its
 // goroutines.
 
-// NotifierFlags returns the flags that New reads.
+// NotifierFlags returns the flags that NewNotifiers reads.
 func NotifierFlags() []flags.Flag {
 	const general, email = "notifications:", "email:"
 	return []flags.Flag{
@@ -80,9 +80,9 @@ type member struct {
 	isEmail bool
 }
 
-// NewNotifiers returns the notifiers that Flags describe, which may be none. Each is configured as base, with -email, -slack or -command
-// appended to its consumer's name. base.Recipients applies only to email, and replaces --mail-to. base.NotifierStateDir is the default of
-// --state-dir, and may be empty. Links lead to --console-url, or else to base.ConsoleURL, or else to server.
+// NewNotifiers returns the notifiers that NotifierFlags describe, which may be none. Each is configured as base, with -email, -slack or
+// -command appended to its consumer's name. base.Recipients applies only to email, and replaces --mail-to. base.StateDir is the
+// default of --state-dir, and may be empty. Links lead to --console-url, or else to base.ConsoleURL, or else to server.
 func NewNotifiers(c *cli.Context, api *client.Client, server connection.Settings, base notify.Config) (Notifiers, error) {
 	list, err := destinations(c, base)
 	if err != nil {
@@ -96,7 +96,8 @@ func NewNotifiers(c *cli.Context, api *client.Client, server connection.Settings
 	return newSet(c, api, server, base, list)
 }
 
-// checkNotifiers returns the number of notifiers that New would return for a base with Sharing, and any error that is not about a file.
+// checkNotifiers returns the number of notifiers that NewNotifiers would return for a base with Sharing, and any error that is not about a
+// file.
 func checkNotifiers(c *cli.Context, base notify.Config) (int, error) {
 	list, err := destinations(c, base)
 	if err == nil {

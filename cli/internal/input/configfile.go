@@ -21,7 +21,7 @@ const maxBytes = 256 << 10
 // maxValueBytes limits all values together, which aliases can make much larger than the file. Each counts one byte more than its text.
 const maxValueBytes = 1 << 20
 
-// ConfigEntry is one key of a file, or of an Item.
+// ConfigEntry is one key of a file, or of a ConfigItem.
 type ConfigEntry struct {
 	Key  string
 	Line int

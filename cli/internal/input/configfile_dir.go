@@ -11,7 +11,7 @@ import (
 // ConfigDir stands for the directory of the file in which it appears, so that a file can be moved together with those that it names.
 const ConfigDir = "$CONFIG_DIR/"
 
-// ExpandConfigDir replaces Dir in values that were read from the file at path.
+// ExpandConfigDir replaces ConfigDir in values that were read from the file at path.
 func ExpandConfigDir(path string, values ...*string) error {
 	for _, value := range values {
 		if !strings.Contains(*value, ConfigDir) {

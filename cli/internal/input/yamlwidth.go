@@ -18,7 +18,7 @@ import (
 // too, so it is above the size of the largest payload.
 const MaxYAMLWidth = 1_100_000
 
-// ErrYAMLTooWide is the error of a Reader that has exceeded its limit. A caller with a lower one than Limit words its own.
+// ErrYAMLTooWide is the error of a YAMLReader that has exceeded its limit. A caller with a lower one than MaxYAMLWidth words its own.
 var ErrYAMLTooWide = fmt.Errorf("more than %d punctuation characters", MaxYAMLWidth)
 
 // halves is what each character counts, times two.
@@ -30,7 +30,7 @@ type YAMLReader struct {
 	limit, halves int
 }
 
-// NewYAMLReader returns a Reader that reads from in. The limit is at most Limit.
+// NewYAMLReader returns a YAMLReader that reads from in. The limit is at most MaxYAMLWidth.
 func NewYAMLReader(in io.Reader, limit int) *YAMLReader { return &YAMLReader{in: in, limit: limit} }
 
 // Read implements io.Reader.

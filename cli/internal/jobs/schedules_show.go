@@ -42,7 +42,7 @@ func boundsText(start, end *timestamppb.Timestamp, runs uint64) (text string) {
 	return text
 }
 
-// scheduleRows returns rows for the details that Text omits.
+// scheduleRows returns rows for the details that scheduleText omits.
 func scheduleRows(s *carillonv1.Schedule) (rows [][]string) {
 	if c := s.GetCron(); c != nil {
 		if c.GetGap() == carillonv1.Gap_GAP_SKIP {

@@ -28,14 +28,14 @@ var PauseFlags = []flags.Flag{
 var PauseRuleFlag = flags.String("rule", "Catch-up `POLICY` for occurrences missed during the pause: none, latest or all").
 	DefaultText("the policy set when pausing").AllowEmpty().Sets("resume_rule")
 
-// pauseOptions holds the values of Flags.
+// pauseOptions holds the values of PauseFlags.
 type pauseOptions struct {
 	Reason, By string
 	Until      *timestamppb.Timestamp
 	Resume     carillonv1.CatchUp
 }
 
-// ReadPause returns the values of Flags.
+// ReadPause returns the values of PauseFlags.
 func ReadPause(c *cli.Context) (p pauseOptions, err error) {
 	p.Reason, p.By = c.String("reason"), flags.ReadBy(c)
 	if p.Until, err = flags.ReadTime(c, "until"); err != nil {

@@ -72,7 +72,7 @@ func PrintingProgress(c *cmd.Call, done string) client.TaskOption {
 	})
 }
 
-// ShowResumableTask is Show for a command with --request-id. If the task may still be running, it says how to resume.
+// ShowResumableTask is ShowTask for a command with --request-id. If the task may still be running, it says how to resume.
 func ShowResumableTask(c *cmd.Call, done, requestID string, task *carillonv1.Task, err error) error {
 	if !isAmbiguous(c, err) {
 		return ShowTask(c, done, task, err)

@@ -17,7 +17,7 @@ import (
 // JobRef is the job that the caller is running. It is empty if there is none.
 type JobRef struct{ Tenant, Queue, ID string }
 
-// JobScope is implemented by the journal.Scope in a handler's context.
+// JobScope is implemented by the Scope in a handler's context.
 type JobScope interface{ RunningJob() JobRef }
 
 // RunningJob returns the job of the handler that ctx belongs to, or else the job for which `carillon work` has started this program.

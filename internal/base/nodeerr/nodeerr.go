@@ -1,5 +1,5 @@
-// Package nodeerr has the errors of a node that decide a command's exit code or advice. Package node exports them under the same
-// names. They are defined here so that the command line can recognize them without linking the server. It keeps no state.
+// Package nodeerr has the errors of a node that decide a command's exit code or advice. They are defined here so that the command
+// line can recognize them without linking the server. It keeps no state.
 package nodeerr
 
 import "errors"

@@ -16,7 +16,7 @@ func ShellQuote(word string) string {
 	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }
 
-// ShellArgument is Quote for the last word of a command, which must not be taken for a flag.
+// ShellArgument is ShellQuote for the last word of a command, which must not be taken for a flag.
 func ShellArgument(word string) string {
 	if strings.HasPrefix(word, "-") {
 		return "-- " + ShellQuote(word)

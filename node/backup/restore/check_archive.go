@@ -24,9 +24,9 @@ const (
 	ruleReplay = "replay"
 )
 
-// ArchiveCheckOptions configures History.
+// ArchiveCheckOptions configures CheckArchive.
 type ArchiveCheckOptions struct {
-	// TempDir and OnFatal are as in Options. A shard that is split needs room for its children too.
+	// TempDir and OnFatal are as in CheckOptions. A shard that is split needs room for its children too.
 	TempDir string
 	OnFatal func(error)
 	// OnFinding and Progress are required. Progress is called often, with how many of total steps are done.
@@ -83,7 +83,7 @@ func CheckArchive(ctx context.Context, catalog *archive.Catalog, options Archive
 	})
 }
 
-// historyCheck is one call of History.
+// historyCheck is one call of CheckArchive.
 type historyCheck struct {
 	ArchiveCheckOptions
 	catalog *archive.Catalog

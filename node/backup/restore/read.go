@@ -12,7 +12,7 @@ import (
 
 // ReadOptions configures ReadFull and ReadPoint.
 type ReadOptions struct {
-	// TempDir and OnFatal are as in Options, but the store needs room for all shards.
+	// TempDir and OnFatal are as in CheckOptions, but the store needs room for all shards.
 	TempDir string
 	OnFatal func(error)
 	// Progress is required. It is called with how many of total steps of the loading are done.

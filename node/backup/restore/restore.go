@@ -3,7 +3,7 @@
 //
 // A restore runs offline and holds the directory's lock. Its source writes the shards: a full backup is partitioned again, and an
 // archive's shards are replayed concurrently and amended in place. The control plane and the store's identity follow. Memory grows
-// with the settings, access records and bulk tasks, but not with the jobs. Package node calls it.
+// with the settings, access records and bulk tasks, but not with the jobs. The backup commands and package node call it.
 //
 // The package is not stable: any release may change it.
 package restore

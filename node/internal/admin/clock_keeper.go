@@ -19,7 +19,7 @@ import (
 // The clock files serve the clock API, and advance the virtual clock of a development server. An advance moves from one due time to the
 // next, and waits at each until the node is idle. A ClockKeeper is safe for concurrent use; advances run one at a time.
 
-// ClockKeeper serves the clock API, and adapts the node to its kind of clock. System and Virtual implement it.
+// ClockKeeper serves the clock API, and adapts the node to its kind of clock. SystemClock and VirtualClock implement it.
 type ClockKeeper interface {
 	backend.Timekeeper
 	// Notify is called when the node may have become idle.
@@ -32,7 +32,7 @@ type ClockKeeper interface {
 	Tune(*dispatch.Config, *expand.Config, *replica.HostConfig)
 }
 
-// SystemClock is the Keeper of the machine's clock, which moves by itself.
+// SystemClock is the ClockKeeper of the machine's clock, which moves by itself.
 type SystemClock struct{ Guard *clock.Guard }
 
 func (SystemClock) Notify()                                                    {}

@@ -24,7 +24,7 @@ import (
 // LastInstant is the latest time that a virtual clock can show.
 var LastInstant = time.Date(9999, time.December, 31, 23, 59, 59, 999_000_000, time.UTC)
 
-// VirtualClock is the Keeper of a clock that moves only in AdvanceClock.
+// VirtualClock is the ClockKeeper of a clock that moves only in AdvanceClock.
 type VirtualClock struct {
 	*ClockWork
 	advancer *advancer

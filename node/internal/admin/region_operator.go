@@ -20,7 +20,7 @@ import (
 //
 // Package node creates one RegionOperator, which is safe for concurrent use, and one RegionProgress for the controller's goroutine.
 
-// RegionPlane is the part of the control plane that an Operator uses.
+// RegionPlane is the part of the control plane that a RegionOperator uses.
 type RegionPlane interface {
 	control.RecordPlane
 	Placement(ctx context.Context) (control.View, error)

@@ -29,7 +29,7 @@ type RegionProgress struct {
 	sampled   time.Time
 }
 
-// NewRegionProgress returns a Progress that asks the nodes with status, which must be safe for concurrent use.
+// NewRegionProgress returns a RegionProgress that asks the nodes with status, which must be safe for concurrent use.
 func NewRegionProgress(status func(ctx context.Context, store string) (*clusterv1.NodeStatusResponse, error)) *RegionProgress {
 	return &RegionProgress{status: status}
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // ClusterThroughput returns one report for each node. It waits for peers no longer than Cluster does. The report of a node that
-// is unreachable, still starting or too old to keep a history is marked as missing.
+// is unreachable or still starting is marked as missing.
 func (st *Status) ClusterThroughput(ctx context.Context, query *throughput.Query) []throughput.Report {
 	peers := st.gatherStatus(ctx, &clusterv1.NodeStatusRequest{Throughput: queryMessage(query)}, silentStores(st.Peers.Status()))
 	reports := []throughput.Report{st.ownThroughput(query)}

@@ -8,7 +8,7 @@ import (
 )
 
 // ClusterWorkers returns one report of workers for each node. It waits for peers no longer than Cluster does. The report of a
-// node that is unreachable, still starting or too old to keep a list is marked as missing.
+// node that is unreachable or still starting is marked as missing.
 func (st *Status) ClusterWorkers(ctx context.Context) []backend.RosterReport {
 	peers := st.gatherStatus(ctx, &clusterv1.NodeStatusRequest{ListWorkers: true}, silentStores(st.Peers.Status()))
 	own := st.Workers.Report(st.Local.Clock.Now())

@@ -75,7 +75,7 @@ type Log struct {
 type Stats struct {
 	// Written counts stored intents, outcomes and updates of denials.
 	Written uint64
-	// Refused counts the calls of Begin and Record that failed, other than with access.ErrAuditNotReady.
+	// Refused counts the calls of Begin and Record that failed.
 	Refused uint64
 	// Dropped counts the outcomes that were discarded because they could be neither queued nor saved.
 	Dropped uint64

@@ -1,6 +1,6 @@
 package datadir
 
-// AutomaticReserve is the value of Config.ReserveBytes that derives the reserve from the size of the file system.
+// AutomaticReserve is the value of SpaceConfig.ReserveBytes that derives the reserve from the size of the file system.
 const AutomaticReserve = -1
 
 const (

@@ -14,7 +14,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 )
 
-// stallingDisk is a Detector whose disk works until a test replaces Probe or SyncAge.
+// stallingDisk is a StallDetector whose disk works until a test replaces Probe or SyncAge.
 type stallingDisk struct {
 	StallDetector
 	began   time.Time

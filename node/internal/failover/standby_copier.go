@@ -43,7 +43,7 @@ type CopierConfig struct {
 	Logger *slog.Logger
 }
 
-// Copier holds this node's view of the regions record, and keeps the store's Copy up to date while the cluster has regions.
+// Copier holds this node's view of the regions record, and keeps the store's ControlCopy up to date while the cluster has regions.
 type Copier struct {
 	cfg CopierConfig
 	due loop.Signal

@@ -20,7 +20,7 @@ import (
 //
 // Package node calls the Run methods. All other methods are safe for concurrent use.
 
-// A Copy is stored as two rows of JSON, because its records seldom change and its times always do.
+// A ControlCopy is stored as two rows of JSON, because its records seldom change and its times always do.
 var (
 	recordsKey = store.AppendKey(nil, 0, []byte{'R'})
 	timesKey   = store.AppendKey(nil, 0, []byte{'V'})
@@ -43,12 +43,12 @@ type ControlCopy struct {
 	Access map[string][]byte `json:"access"`
 }
 
-// copyTimes says how recent a Copy and the replicas in the same store are.
+// copyTimes says how recent a ControlCopy and the replicas in the same store are.
 type copyTimes struct {
 	// TimeMS is when the copy was last known to be current, and Revision is the control plane's revision at that time.
 	TimeMS   int64 `json:"time_ms"`
 	Revision int64 `json:"revision"`
-	// CoveredMS has the result of Tracker.CoveredMS for each shard.
+	// CoveredMS has the result of StandbyTracker.CoveredMS for each shard.
 	CoveredMS map[uint32]int64 `json:"covered_ms,omitempty"`
 }
 
@@ -105,7 +105,7 @@ func commit(engine store.Engine, b store.Batch) error {
 	return nil
 }
 
-// MayLackHome is the method of the saved regions. It is false for a nil Copy.
+// MayLackHome is the method of the saved regions. It is false for a nil ControlCopy.
 func (c *ControlCopy) MayLackHome(region string) bool {
 	return c != nil && c.Regions.MayLackHome(region)
 }

@@ -19,7 +19,7 @@ const (
 	behindAfter = 30 * time.Second
 )
 
-// StandbyMonitor turns a Reporter's results into the alarm standby-behind and into metrics. It is a prometheus.Collector.
+// StandbyMonitor turns a StandbyReporter's results into the alarm standby-behind and into metrics. It is a prometheus.Collector.
 type StandbyMonitor struct {
 	Reporter *StandbyReporter
 	Alarms   *alarm.Board

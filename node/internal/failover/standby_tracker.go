@@ -15,14 +15,14 @@ import (
 // trackEvery is how often a replica's lag is measured.
 const trackEvery = 250 * time.Millisecond
 
-// StandbyReplicas is the part of replica.Host that a Tracker uses.
+// StandbyReplicas is the part of replica.Host that a StandbyTracker uses.
 type StandbyReplicas interface {
 	Status() []replica.Status
 	StatusOf(shard uint32) (replica.Status, bool)
 	Read(ctx context.Context, shard uint32, stale bool) error
 }
 
-// StandbyClock is the part of the node's clock that a Tracker uses.
+// StandbyClock is the part of the node's clock that a StandbyTracker uses.
 type StandbyClock interface {
 	Now() int64
 	// MayFire reports whether the time is trusted.
@@ -33,7 +33,7 @@ type StandbyClock interface {
 // returns, the replica has every write that was acknowledged before the noted time, and is said to be covered up to it. Unlike the
 // age of a stale read, this includes the time in transit, so a failover can report it as the possible loss.
 //
-// A clock that is ahead would overstate the times, so the Tracker forgets them while the clock is not trusted.
+// A clock that is ahead would overstate the times, so the tracker forgets them while the clock is not trusted.
 type StandbyTracker struct {
 	replicas StandbyReplicas
 	shards   *shard.LiveMap
@@ -47,7 +47,7 @@ type StandbyTracker struct {
 	reading map[uint32]bool
 }
 
-// NewStandbyTracker returns an inactive Tracker that starts with the covered times in saved, which may be nil.
+// NewStandbyTracker returns an inactive tracker that starts with the covered times in saved, which may be nil.
 func NewStandbyTracker(replicas StandbyReplicas, shards *shard.LiveMap, clock StandbyClock, saved *ControlCopy) *StandbyTracker {
 	t := &StandbyTracker{
 		replicas: replicas, shards: shards, clock: clock, wake: loop.NewSignal(), covered: map[uint32]int64{}, reading: map[uint32]bool{},
@@ -104,7 +104,7 @@ func (t *StandbyTracker) Covered() map[uint32]int64 {
 	return covered
 }
 
-// Run measures while the Tracker is active, until ctx ends. It calls report after starting each round.
+// Run measures while the tracker is active, until ctx ends. It calls report after starting each round.
 func (t *StandbyTracker) Run(ctx context.Context, report func()) error {
 	var reads sync.WaitGroup
 	defer reads.Wait()

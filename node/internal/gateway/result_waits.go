@@ -36,7 +36,7 @@ type ResultWaits struct {
 	forwardedGrowth eventlog.Growth
 }
 
-// NewResultWaits returns the Waits of the node that gw belongs to. Closing stopping ends the waits of other nodes.
+// NewResultWaits returns the ResultWaits of the node that gw belongs to. Closing stopping ends the waits of other nodes.
 func NewResultWaits(gw *Gateway, stopping <-chan struct{}) *ResultWaits {
 	w := &ResultWaits{gateway: gw, stopping: stopping, forwarded: eventlog.NewReader(gw, "")}
 	w.Growth.Forwarder = w

@@ -31,8 +31,8 @@ type localShards interface {
 	Propose(ctx context.Context, cmds []shard.Command, canWait bool) []shard.Outcome
 }
 
-// QuarantineReleaser proposes the steps of the releases that have begun in the shards of a Gate. All progress is in the shards' rows, so a
-// new leader simply continues.
+// QuarantineReleaser proposes the steps of the releases that have begun in the shards of a QuarantineGate. All progress is in the shards'
+// rows, so a new leader simply continues.
 type QuarantineReleaser struct {
 	Gate     *QuarantineGate
 	Local    localShards

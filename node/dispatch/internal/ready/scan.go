@@ -114,7 +114,7 @@ type RunScan struct {
 	Next []byte
 }
 
-// reader is one call of Level.Read.
+// reader is one call of levelScan.Read.
 type reader struct {
 	*levelScan
 	rows rows.Reader

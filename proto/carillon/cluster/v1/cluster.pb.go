@@ -26,7 +26,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// RefusalCode mirrors fsm.Code, with the same numbers.
+// RefusalCode mirrors result.Code, with the same numbers.
 type RefusalCode int32
 
 const (
@@ -299,7 +299,7 @@ type ProbeResponse struct {
 	// Identifies the responding process. Two processes with the same store_uuid are running on copies of one data
 	// directory.
 	BootId string `protobuf:"bytes,11,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
-	// The store's history of runs, encoded by internal/server/lineage. Empty until the node has passed its start checks.
+	// The store's history of runs, encoded by node/lineage. Empty until the node has passed its start checks.
 	History []byte `protobuf:"bytes,12,opt,name=history,proto3" json:"history,omitempty"`
 	// The latest run of the caller's store that this node knows of, in the same encoding. Empty if there is none.
 	AskerRun []byte `protobuf:"bytes,13,opt,name=asker_run,json=askerRun,proto3" json:"asker_run,omitempty"`
@@ -847,7 +847,7 @@ func (x *Outcome) GetFailure() *Failure {
 	return nil
 }
 
-// Result is what a command did: fsm.Result.
+// Result is what a command did: result.Result.
 type Result struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Refusal       *Refusal               `protobuf:"bytes,1,opt,name=refusal,proto3" json:"refusal,omitempty"`
@@ -980,7 +980,7 @@ func (x *Result) GetNextDueMs() int64 {
 	return 0
 }
 
-// Item is the result of one item of a batch: fsm.Item.
+// Item is the result of one item of a batch: result.Item.
 type Item struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Refusal         *Refusal               `protobuf:"bytes,1,opt,name=refusal,proto3" json:"refusal,omitempty"`
@@ -1153,7 +1153,7 @@ func (x *Item) GetJournal() *v1.JournalStatus {
 	return nil
 }
 
-// Refusal is a rejection by the state machine: fsm.Refusal.
+// Refusal is a rejection by the state machine: result.Refusal.
 type Refusal struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Code          RefusalCode            `protobuf:"varint,1,opt,name=code,proto3,enum=carillon.cluster.v1.RefusalCode" json:"code,omitempty"`
@@ -4020,7 +4020,7 @@ func (x *VerificationRecord) GetIncompleteDurationMs() int64 {
 	return 0
 }
 
-// Violation is a broken invariant in a shard's rows: fsm.Violation.
+// Violation is a broken invariant in a shard's rows: check.Violation.
 type Violation struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Rule          string                 `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`

@@ -234,7 +234,7 @@ type ThroughputPoint struct {
 	Failed    uint64                 `protobuf:"varint,3,opt,name=failed,proto3" json:"failed,omitempty"`
 	Dead      uint64                 `protobuf:"varint,4,opt,name=dead,proto3" json:"dead,omitempty"`
 	Backlog   uint64                 `protobuf:"varint,5,opt,name=backlog,proto3" json:"backlog,omitempty"`
-	// First attempts by lateness, in the buckets of package internal/server/throughput.
+	// First attempts by lateness, in the buckets of package shard/throughput.
 	Lateness      []uint64 `protobuf:"varint,6,rep,packed,name=lateness,proto3" json:"lateness,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

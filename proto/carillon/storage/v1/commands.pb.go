@@ -1882,7 +1882,7 @@ type UpdateJob struct {
 	Hash           []byte `protobuf:"bytes,4,opt,name=hash,proto3" json:"hash,omitempty"`
 	// 0 skips the version check.
 	ExpectedVersion uint64 `protobuf:"varint,5,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
-	// The fields that fsm/internal/spec/fields.go lists, and schedule, state, pause_reason and pause. payload includes content_type and
+	// The fields that fsm/spec/fields.go lists, and schedule, state, pause_reason and pause. payload includes content_type and
 	// payload_ref.
 	Fields             []string    `protobuf:"bytes,6,rep,name=fields,proto3" json:"fields,omitempty"`
 	Schedule           *Schedule   `protobuf:"bytes,7,opt,name=schedule,proto3" json:"schedule,omitempty"`

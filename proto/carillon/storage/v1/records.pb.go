@@ -1539,7 +1539,7 @@ type Template struct {
 	CleanupTimeoutMs int64 `protobuf:"varint,18,opt,name=cleanup_timeout_ms,json=cleanupTimeoutMs,proto3" json:"cleanup_timeout_ms,omitempty"`
 	// Level 5. An execution that may have started is not delivered again unless it is requeued.
 	AtMostOnce bool `protobuf:"varint,19,opt,name=at_most_once,json=atMostOnce,proto3" json:"at_most_once,omitempty"`
-	// Level 6. The job was created with the defaults of version 0.6.0, which fsm/internal/spec/defaults.go lists. It never changes, and
+	// Level 6. The job was created with the defaults of version 0.6.0, which fsm/spec/defaults.go lists. It never changes, and
 	// is not part of a request's hash.
 	SafeDefaults bool `protobuf:"varint,100,opt,name=safe_defaults,json=safeDefaults,proto3" json:"safe_defaults,omitempty"`
 	// Level 6. The job has a debounce key and safe_defaults, so its execution may wait for a predecessor or have a successor.

@@ -282,6 +282,7 @@ func TestValidReportsAreNeverRateLimited(t *testing.T) {
 	lease := g.claimAs("worker", "mail", "")[0]
 	g.limited = true
 	item := fmt.Sprintf(`"executionId":%q,"leaseToken":%q`, lease.ExecutionID, lease.LeaseToken)
+	g.as("worker", "GET /v1/clock", "", 200) // after a failover, an SDK checks the node's version first
 	g.as("worker", "POST /v1/workers/heartbeat", `{"items":[{`+item+`}]}`, 200)
 	g.as("worker", "POST /v1/workers/complete", `{"items":[{`+item+`,"succeeded":{}}]}`, 200)
 	g.as("worker", "POST /v1/workers/heartbeat", fmt.Sprintf(`{"items":[{"executionId":%q,"leaseToken":"x"}]}`, lease.ExecutionID), 429)

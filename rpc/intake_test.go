@@ -143,6 +143,9 @@ func TestHeartbeatsAndCompletionsHaveAReserve(t *testing.T) {
 		t.Errorf("an ordinary call: %d %s", w.Code, w.Body)
 	}
 	wantReportsAdmitted(t, s)
+	if w := postJSON(s, carillonv1connect.ClusterServiceGetClockProcedure, "{}"); w.Code != 200 {
+		t.Errorf("the version check that precedes a report: %d %s", w.Code, w.Body)
+	}
 
 	occupy(s, limits.MaxInflightBytes+limits.ReportReserveBytes/2)
 	for size, want := range map[int]int{limits.SmallReportBytes: 400, limits.SmallReportBytes + 1: 429} {

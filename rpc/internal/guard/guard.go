@@ -132,7 +132,7 @@ func (c *Caller) requireConfirmed() error {
 
 // admit authorizes a decoded request and charges it to the rate limits.
 func (c *Caller) admit(ctx context.Context, r Rule, req proto.Message) error {
-	if !r.IsReport {
+	if !r.IsReport && !r.IsVersionCheck {
 		if err := c.requireConfirmed(); err != nil {
 			return err
 		}

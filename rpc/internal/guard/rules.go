@@ -25,6 +25,8 @@ type Rule struct {
 	// IsReport marks heartbeats, completions and a worker's use of its journal. Their lease tokens authorize them, and exempt them from
 	// rate limits.
 	IsReport bool
+	// IsVersionCheck marks GetClock. An SDK calls it before it sends a report to a new or restarted node, so it is exempt like a report.
+	IsVersionCheck bool
 }
 
 var permissions = map[v1.CallFacts_Permission]access.Permission{
@@ -53,7 +55,7 @@ func NewRule(method protoreflect.MethodDescriptor) (Rule, error) {
 		return Rule{}, fmt.Errorf("%s cancels, but %s does not find the children of its executions", method.FullName(), facts.Scope)
 	}
 	return Rule{
-		Facts: facts, permission: permission, category: access.Category(facts.Audit), scope: check,
+		Facts: facts, permission: permission, category: access.Category(facts.Audit), scope: check, IsVersionCheck: method.Name() == "GetClock",
 		IsReport: facts.Scope == v1.CallFacts_SCOPE_LEASE && method.Name() != "ListItems", // it reads results, so the limits apply
 	}, nil
 }

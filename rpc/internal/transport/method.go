@@ -34,7 +34,7 @@ type Method struct {
 	connect http.Handler
 	// maxBytes bounds the request's message.
 	maxBytes int
-	// report marks heartbeats and completions, for which memory is reserved.
+	// report marks heartbeats, completions and the version check that precedes them, for which memory is reserved.
 	report bool
 	// hintsLeader marks the calls of producers and workers. Other callers, such as a backup, gain nothing from moving to the leader.
 	hintsLeader bool
@@ -67,7 +67,8 @@ func (s *Server) mount(m *Method, schema protoreflect.MethodDescriptor) error {
 	}
 	facts, name, handle := rule.Facts, string(schema.Name()), m.call
 	m.schema, m.procedure = schema, fmt.Sprintf("/%s/%s", schema.Parent().FullName(), name)
-	m.report = rule.IsReport && schema.Input().Fields().ByName("wait") == nil // long polls could keep the whole reserve
+	isLongPoll := schema.Input().Fields().ByName("wait") != nil // those could keep the whole reserve
+	m.report = rule.IsReport && !isLongPoll || rule.IsVersionCheck
 	m.hintsLeader = slices.Contains([]protoreflect.Name{"JobService", "WorkerService", "ExchangeService", "JournalService"}, schema.Parent().Name())
 	m.maxBytes = cmp.Or(facts.MaxRequestBytes, s.cfg.MaxPayloadBytes*3/2+1<<20)
 	if facts.Batch {

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -16,6 +17,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/client/durable"
 	"github.com/carillon-scheduler/carillon/node/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -164,5 +166,26 @@ func TestAWorkerSaysWhyItCannotUseAnOldServerAndStartsAfterTheUpgrade(t *testing
 		}
 		m.set(nodeNew, nodeNew)
 		until(t, m.Server, id, carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED)
+	})
+}
+
+func TestAFinishedStepIsNotRepeatedWhileOnlyAnOldNodeResponds(t *testing.T) {
+	inMixedCluster(t, nodeNew, nodeOld, func(t *testing.T, m *mixedCluster, c *client.Client) {
+		id := create(t, newClient(t, m.Server), client.Job{})
+		var runs atomic.Int32
+		defer work(t, c, client.WorkerConfig{}, func(ctx context.Context, _ *client.Execution) ([]byte, error) {
+			_, err := durable.Run(ctx, "charge", func(context.Context) (bool, error) {
+				if runs.Add(1) == 1 {
+					m.set(nodeDown, nodeOld)
+					time.AfterFunc(3*time.Second, func() { m.set(nodeNew, nodeOld) })
+				}
+				return true, nil
+			})
+			return nil, err
+		})()
+		until(t, m.Server, id, carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED)
+		if runs.Load() != 1 {
+			t.Errorf("the step ran %d times", runs.Load())
+		}
 	})
 }

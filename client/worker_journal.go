@@ -89,12 +89,14 @@ func (s handlerScope) Record(item *carillonv1.RecordJournalItem) (result *carill
 	return result, false, nil
 }
 
-// retryTransient calls try until it succeeds, fails permanently or ctx ends. An expired token may be replaced, so it is transient.
+// retryTransient calls try until it succeeds, fails permanently or ctx ends. An expired token may be replaced and an old server
+// upgraded, so both are transient.
 func retryTransient(ctx context.Context, try func() error) error {
 	for tries := 1; ; tries++ {
 		err := try()
 		failed, ok := errors.AsType[*Error](err)
-		if !ok || !failed.retryable(true) && !failed.Is(ErrUnauthenticated) || !sleep(ctx, backoff(tries, failed.RetryAfter)) {
+		isTransient := ok && (failed.retryable(true) || failed.Is(ErrUnauthenticated) || failed.Is(ErrServerTooOld))
+		if !isTransient || !sleep(ctx, backoff(tries, failed.RetryAfter)) {
 			return err
 		}
 	}

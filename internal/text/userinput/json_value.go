@@ -28,6 +28,8 @@ func canonicalValue(field protoreflect.FieldDescriptor, raw []byte, zone string)
 	switch isNumber := raw[0] == '-' || '0' <= raw[0] && raw[0] <= '9'; {
 	case field.Message() != nil && field.Message().FullName() == durationName && (isText || isNumber):
 		return canonicalDuration(raw, text, isNumber)
+	case field.Enum() != nil && isNumber:
+		return "", checkEnumNumber(field.Enum(), string(raw))
 	case !isText:
 		return "", nil
 	}
@@ -96,6 +98,15 @@ func canonicalEnum(enum protoreflect.EnumDescriptor, text string) (string, error
 		return "", fmt.Errorf("is %q; it must be one of %s", shorten(text), ShortNames(enum))
 	}
 	return quote(string(value.Name())), nil
+}
+
+// checkEnumNumber refuses an unknown number. protojson accepts one, and the server would refuse the whole batch that contains it.
+func checkEnumNumber(enum protoreflect.EnumDescriptor, text string) error {
+	number, _ := strconv.ParseFloat(text, 64) // protojson refuses a fraction, or a number that is out of range
+	if enum.Values().ByNumber(protoreflect.EnumNumber(number)) == nil {
+		return fmt.Errorf("is %s; it must be one of %s", shorten(text), ShortNames(enum))
+	}
+	return nil
 }
 
 func canonicalBytes(field protoreflect.FieldDescriptor, text string) (string, error) {

@@ -89,6 +89,13 @@ func TestCanonicalJSONIsNotCopied(t *testing.T) {
 	}
 }
 
+func TestAnUnknownEnumNumberIsRefusedWithItsField(t *testing.T) {
+	_, err := Canonical([]byte(`{"overlap":9}`), new(carillonv1.JobSpec).ProtoReflect().Descriptor())
+	if err == nil || err.Path != "overlap" {
+		t.Errorf("got %v", err)
+	}
+}
+
 // Rewriting keeps JSON valid, and does not change the meaning of what protojson already reads.
 func FuzzCanonical(f *testing.F) {
 	for _, seed := range []string{

@@ -26,7 +26,6 @@ func TestCronThatCannotBeTranslatedIsRefusedWithTheRemedy(t *testing.T) {
 			"exclude.lines[0]", "name"},
 		{cronIn(0, "H 2 * * *"), "lines[0]", "Jenkins"},
 		{cronIn(0, "0 0 L-3W * *"), "lines[0]", "Quartz"},
-		{cronIn(9, "@daily"), "dialect", "not a valid dialect"},
 		{&carillonv1.Cron{Lines: []string{"TZ=Asia/Tokyo @daily"}, Zone: "UTC"}, "lines[0]", "the same zone"},
 		{cronIn(0, "TZ=Asia/Tokyo @daily", "@hourly"), "lines[1]", "one zone"},
 		{cronIn(0, "TZ=Mars/Base @daily"), "zone", "unknown"},

@@ -421,8 +421,4 @@ func TestPoisoned(t *testing.T) {
 	if res.Task.DoneCount != 1 {
 		t.Errorf("requeued: %v", res)
 	}
-	_, err := s.PurgeDeadLetters(t.Context(), &carillonv1.PurgeDeadLettersRequest{Filter: &carillonv1.DeadLetterFilter{Reason: 9}})
-	wantViolation(t, err, "filter.reason")
-	_, err = s.ListExecutions(t.Context(), &carillonv1.ListExecutionsRequest{DeadReason: 9})
-	wantViolation(t, err, "dead_reason")
 }

@@ -88,14 +88,14 @@ func TestOversizedLogsAreCutToTheirLimits(t *testing.T) {
 	lease := s.claimOne(&carillonv1.JobSpec{})
 	var lines []*carillonv1.LogLine
 	for n := range uint64(1000) {
-		lines = append(lines, &carillonv1.LogLine{Number: n + 1, Level: 99, Text: strings.Repeat("x", 4096+int(n%2))})
+		lines = append(lines, &carillonv1.LogLine{Number: n + 1, Text: strings.Repeat("x", 4096+int(n%2))})
 	}
 	s.failWithLogs(lease, lines)
 	res := s.wantLogs(&carillonv1.GetExecutionLogsRequest{Id: lease.ExecutionId},
 		"1.1 1.2 1.3 1.4 (984) 1.989 1.990 1.991 1.992 1.993 1.994 1.995 1.996 1.997 1.998 1.999 1.1000")
 	for _, line := range res.Lines {
-		if len(line.Text) != 4096 || line.Level != 0 || line.Time.AsTime().UnixMilli() != s.b.NowMS() {
-			t.Fatalf("line %d has %d bytes, level %s and time %s", line.Number, len(line.Text), line.Level, line.Time.AsTime())
+		if len(line.Text) != 4096 || line.Time.AsTime().UnixMilli() != s.b.NowMS() {
+			t.Fatalf("line %d has %d bytes and time %s", line.Number, len(line.Text), line.Time.AsTime())
 		}
 	}
 }

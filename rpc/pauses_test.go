@@ -76,7 +76,6 @@ func TestPauseRulesAreChecked(t *testing.T) {
 		"rule.tenant":      {Tenant: "a b", Label: []string{"k"}},
 		"rule.paused_by":   {PausedBy: chars(257), Label: []string{"k"}},
 		"rule.until":       {Until: timestamppb.New(time.UnixMilli(startMS)), Label: []string{"k"}},
-		"rule.resume_rule": {ResumeRule: 9, Label: []string{"k"}},
 		"rule.reason":      {Reason: chars(1025), Label: []string{"k"}},
 		"rule.version":     {Version: 1, Label: []string{"k"}},
 		"rule.over":        {Over: true, Label: []string{"k"}},
@@ -199,8 +198,6 @@ func TestPreviewResume(t *testing.T) {
 	if p := preview(carillonv1.CatchUp_CATCH_UP_ALL); !p.IsMore || p.Fired < maxPreviewInstants {
 		t.Errorf("of more than are counted: %v", p)
 	}
-	for _, req := range []*carillonv1.PreviewResumeRequest{{Id: "j", ResumeRule: 9}, {Id: ""}} {
-		wantCode(t, second(s.PreviewResume(t.Context(), req)), connect.CodeInvalidArgument)
-	}
+	wantCode(t, second(s.PreviewResume(t.Context(), &carillonv1.PreviewResumeRequest{})), connect.CodeInvalidArgument)
 	wantCode(t, second(s.PreviewResume(t.Context(), &carillonv1.PreviewResumeRequest{Id: "nobody"})), connect.CodeNotFound)
 }

@@ -151,8 +151,6 @@ func TestT5T9Refused(t *testing.T) {
 		{&carillonv1.Cron{Lines: []string{"0 0 * * *"}, Zone: "Mars/Olympus"}, "zone", `zone "Mars/Olympus" is unknown`},
 		{&carillonv1.Cron{Lines: []string{"0 0 * * *"}, Zone: "europe/berlin"}, "zone", "it is written Europe/Berlin"},
 		{&carillonv1.Cron{Lines: []string{"0 0 * * *"}, Zone: "Local"}, "zone", "unknown"},
-		{&carillonv1.Cron{Lines: []string{"0 0 * * *"}, Gap: 3}, "gap", "is 3"},
-		{&carillonv1.Cron{Lines: []string{"0 0 * * *"}, Repeat: -1}, "repeat", "is -1"},
 		{&carillonv1.Cron{Lines: []string{"0 0 * * *"}, Exclude: &carillonv1.Exclusions{Weekdays: "XYZ"}}, "exclude.weekdays", "XYZ"},
 		{&carillonv1.Cron{Lines: []string{"0 0 * * *"}, Exclude: &carillonv1.Exclusions{Weekdays: "0-6"}}, "lines", "all its times are excluded"},
 		{&carillonv1.Cron{Lines: []string{"0 0 * * *"}, Start: timestamppb.New(time.Unix(2e9, 0)), End: timestamppb.New(time.Unix(1.9e9, 0))}, "end", "is before start"},
@@ -292,7 +290,6 @@ func TestOnlyRecurringJobsRecur(t *testing.T) {
 		}
 	}
 	s.refusedAt("job.catch_up_per_minute", &carillonv1.JobSpec{Schedule: hourly(), CatchUpPerMinute: 5})
-	s.refusedAt("job.overlap", &carillonv1.JobSpec{Schedule: hourly(), Overlap: 9})
 	s.create(&carillonv1.JobSpec{Id: "once", Schedule: in(time.Hour)})
 	for field, patch := range map[string]*carillonv1.JobPatch{
 		"overlap":              {Overlap: new(carillonv1.Overlap_OVERLAP_SKIP)},

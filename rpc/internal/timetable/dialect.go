@@ -34,10 +34,6 @@ type cronLines struct {
 // translateLines translates a schedule's expressions from its dialect. It does not modify c.
 func translateLines(v *validate.Violations, c *carillonv1.Cron) cronLines {
 	out := cronLines{lines: c.Lines, zone: cmp.Or(c.Zone, "UTC")}
-	if c.Dialect < carillonv1.CronDialect_CRON_DIALECT_UNSPECIFIED || c.Dialect > carillonv1.CronDialect_CRON_DIALECT_EVENTBRIDGE {
-		v.Add(pathCron+"dialect", "is %d, which is not a valid dialect", c.Dialect)
-		return out
-	}
 	if len(c.Lines) > cron.MaxLines {
 		return out // compiling rejects it
 	}
@@ -109,7 +105,7 @@ func intervalOfCron(v *validate.Violations, cal *schedule.Calendar, c *carillonv
 	if _, err := cal.ZoneData().Load(t.zone); err != nil {
 		v.Add(pathCron+"zone", "is invalid: %v", err)
 	}
-	if gap, repeat := parseGap(v, c.Gap), parseRepeat(v, c.Repeat); t.zone != "UTC" || gap != 0 || repeat != 0 {
+	if t.zone != "UTC" || parseGap(c.Gap) != 0 || parseRepeat(c.Repeat) != 0 {
 		v.Warn(warnIntervalZone, "%.80q is a fixed interval, so the time zone and the rules for daylight saving time have no effect; "+
 			"to run at local times, write a cron expression", c.Lines[0])
 	}

@@ -121,7 +121,7 @@ func parseCronSchedule(v *validate.Violations, cal *schedule.Calendar, c *carill
 func parseCron(v *validate.Violations, cal *schedule.Calendar, c *carillonv1.Cron, t cronLines, nowMS int64) *storagev1.Cron {
 	faults := len(v.List)
 	out := &storagev1.Cron{
-		Lines: t.lines, Zone: t.zone, Gap: parseGap(v, c.Gap), Repeat: parseRepeat(v, c.Repeat), ExcludeDates: c.Exclude.GetDates(),
+		Lines: t.lines, Zone: t.zone, Gap: parseGap(c.Gap), Repeat: parseRepeat(c.Repeat), ExcludeDates: c.Exclude.GetDates(),
 		ExcludeWeekdays: c.Exclude.GetWeekdays(), ExcludeLines: c.Exclude.GetLines(), StartMs: v.Instant(pathCron+"start", c.Start, nowMS),
 		EndMs: v.Instant(pathCron+"end", c.End, nowMS), MaxRuns: c.MaxRuns,
 	}
@@ -149,18 +149,12 @@ func parseCron(v *validate.Violations, cal *schedule.Calendar, c *carillonv1.Cro
 }
 
 // parseGap converts the policy for times that daylight saving time skips to its stored number.
-func parseGap(v *validate.Violations, g carillonv1.Gap) uint32 {
-	if g < carillonv1.Gap_GAP_UNSPECIFIED || g > carillonv1.Gap_GAP_SKIP {
-		v.Add(pathCron+"gap", "is %d, which is not a valid policy", g)
-	}
+func parseGap(g carillonv1.Gap) uint32 {
 	return uint32(max(g, carillonv1.Gap_GAP_SHIFT) - carillonv1.Gap_GAP_SHIFT)
 }
 
 // parseRepeat converts the policy for times that daylight saving time repeats to its stored number.
-func parseRepeat(v *validate.Violations, r carillonv1.Repeat) uint32 {
-	if r < carillonv1.Repeat_REPEAT_UNSPECIFIED || r > carillonv1.Repeat_REPEAT_BOTH {
-		v.Add(pathCron+"repeat", "is %d, which is not a valid policy", r)
-	}
+func parseRepeat(r carillonv1.Repeat) uint32 {
 	return uint32(max(r, carillonv1.Repeat_REPEAT_FIRST) - carillonv1.Repeat_REPEAT_FIRST)
 }
 

@@ -19,10 +19,10 @@ import (
 func withPayloadForms(handle call.Handler) call.Handler {
 	return func(ctx context.Context, req proto.Message) (proto.Message, error) {
 		var v validate.Violations
-		formatted, formatField := req, "payload_format"
+		formatted := req
 		switch req := req.(type) {
 		case *carillonv1.ExchangeRequest:
-			formatted, formatField = req.Claim, "claim.payload_format"
+			formatted = req.Claim
 		case *carillonv1.UpdateJobRequest:
 			if p := req.Job; p != nil {
 				p.Payload, p.PayloadText, p.PayloadJson = v.Data("job.payload", p.Payload, p.PayloadText, p.PayloadJson), nil, nil
@@ -35,9 +35,7 @@ func withPayloadForms(handle call.Handler) call.Handler {
 		if req, ok := formatted.(interface {
 			GetPayloadFormat() carillonv1.PayloadFormat
 		}); ok {
-			if format = req.GetPayloadFormat(); format < 0 || format > carillonv1.PayloadFormat_PAYLOAD_FORMAT_JSON {
-				v.Add(formatField, "is %d, which is not a valid format", format)
-			}
+			format = req.GetPayloadFormat()
 		}
 		if err := v.Err(); err != nil {
 			return nil, err

@@ -79,19 +79,11 @@ func (v *Violations) Pause(
 	prefix, by, untilField string, until *timestamppb.Timestamp, rule carillonv1.CatchUp, nowMS int64,
 ) *storagev1.Pause {
 	v.Text(prefix+"paused_by", by, limits.MaxByBytes)
-	p := &storagev1.Pause{By: by, UntilMs: v.Instant(untilField, until, nowMS), Resume: v.ResumeRule(prefix+"resume_rule", rule)}
+	p := &storagev1.Pause{By: by, UntilMs: v.Instant(untilField, until, nowMS), Resume: storagev1.CatchUp(rule)}
 	if p.UntilMs != 0 && p.UntilMs <= nowMS {
 		v.Add(untilField, "is %s, which is in the past", until.AsTime().Format(time.RFC3339))
 	}
 	return p
-}
-
-// ResumeRule translates the policy for occurrences that fall due during a pause.
-func (v *Violations) ResumeRule(field string, rule carillonv1.CatchUp) storagev1.CatchUp {
-	if _, ok := carillonv1.CatchUp_name[int32(rule)]; !ok {
-		v.Add(field, "is %d, which is not a valid policy", rule)
-	}
-	return storagev1.CatchUp(rule)
 }
 
 // Payloads and results are stored as bytes. Callers can also send and receive them as text or as JSON, in fields whose names end

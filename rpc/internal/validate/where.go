@@ -53,12 +53,6 @@ func (v *Violations) selection(f Filter, nowMS int64) *storagev1.Selection {
 	if f.Group != "" && (len(f.Group) != groupIDLength || strings.Trim(f.Group, groupIDAlphabet) != "") {
 		v.Add(f.path("group"), "must be the id of a group of failures, which is %d lowercase hexadecimal digits", groupIDLength)
 	}
-	if _, ok := carillonv1.DeadReason_name[int32(f.DeadReason)]; !ok {
-		v.Add(f.path("dead_reason"), "is %d, which is not a valid reason", f.DeadReason)
-	}
-	if _, ok := carillonv1.ExecutionKind_name[int32(f.Kind)]; !ok {
-		v.Add(f.path("kind"), "is %d, which is not a valid kind", f.Kind)
-	}
 	labels := f.Label
 	if f.prefix != "" { // their order is no part of a task's identity, but the page tokens of older filters depend on it
 		labels = sortedSet(labels)
@@ -86,7 +80,7 @@ func (v *Violations) states(field string, states []carillonv1.ExecutionState) (s
 		return nil
 	}
 	for _, state := range sortedSet(states) {
-		if _, ok := carillonv1.ExecutionState_name[int32(state)]; !ok || state == carillonv1.ExecutionState_EXECUTION_STATE_UNSPECIFIED {
+		if state == carillonv1.ExecutionState_EXECUTION_STATE_UNSPECIFIED {
 			v.Add(field, "has %d, which is not a valid state", state)
 		}
 		stored = append(stored, storagev1.ExecutionState(state))

@@ -110,9 +110,6 @@ func (s *Restores) ReleaseQuarantine(
 	ctx context.Context, req *carillonv1.ReleaseQuarantineRequest,
 ) (*carillonv1.ReleaseQuarantineResponse, error) {
 	var v validate.Violations
-	if _, ok := carillonv1.ReleaseMode_name[int32(req.Mode)]; !ok {
-		v.Add("mode", "is %d, which is not a known mode", req.Mode)
-	}
 	if !req.OldClusterStopped {
 		v.Add("old_cluster_stopped", "must be true; stop every node of the old cluster first, or jobs will fire in both")
 	}

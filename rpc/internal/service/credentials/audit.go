@@ -60,9 +60,6 @@ func auditQuery(req *carillonv1.ListAuditRecordsRequest) (backend.AuditQuery, er
 	}
 	v.Text("actor", req.Actor, maxAuditFilterBytes)
 	v.Text("target", req.Target, maxAuditFilterBytes)
-	if _, known := carillonv1.AuditCategory_name[q.Category]; !known {
-		v.Add("category", "is %d, which is not a category", q.Category)
-	}
 	if req.PageToken != "" {
 		var err error
 		if q.Cursor, err = base64.RawURLEncoding.DecodeString(req.PageToken); err != nil || !keys.IsAudit(q.Cursor) {

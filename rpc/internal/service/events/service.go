@@ -96,7 +96,7 @@ func parseFilter(v *validate.Violations, f *carillonv1.EventFilter) *carillonv1.
 	v.OptionalName("filter.job_id", f.GetJobId())
 	var types []carillonv1.EventType
 	for _, t := range f.GetTypes() {
-		if _, known := carillonv1.EventType_name[int32(t)]; !known || t == carillonv1.EventType_EVENT_TYPE_UNSPECIFIED {
+		if t == carillonv1.EventType_EVENT_TYPE_UNSPECIFIED {
 			v.Add("filter.types", "has %d, which is not an event type", t)
 		} else if !slices.Contains(types, t) {
 			types = append(types, t)

@@ -40,7 +40,7 @@ func storeJobFields(v *validate.Violations, spec *carillonv1.JobSpec) *storagev1
 			AtMostOnce:       spec.AtMostOnce,
 			RetentionMs:      v.DurationOption(joboption.Retention, spec.Retention),
 		},
-		CatchUp:         parseCatchUp(v, spec.CatchUp, spec.Schedule),
+		CatchUp:         parseCatchUp(spec.CatchUp, spec.Schedule),
 		CatchUpWindowMs: v.Positive("job.catch_up_window", spec.CatchUpWindow, limits.MaxWindow),
 	}
 	parseRecurring(v, c, spec)
@@ -100,18 +100,14 @@ func jobOfResult(cal *schedule.Calendar, ref validate.JobRef, result *result.Res
 }
 
 // parseCatchUp translates the rule; unspecified depends on the kind of schedule.
-func parseCatchUp(v *validate.Violations, c carillonv1.CatchUp, s *carillonv1.Schedule) storagev1.CatchUp {
-	switch c {
-	case carillonv1.CatchUp_CATCH_UP_UNSPECIFIED:
-		if timetable.IsRecurring(s) {
-			return storagev1.CatchUp_CATCH_UP_LATEST
-		}
-		return storagev1.CatchUp_CATCH_UP_ALL
-	case carillonv1.CatchUp_CATCH_UP_NONE, carillonv1.CatchUp_CATCH_UP_LATEST, carillonv1.CatchUp_CATCH_UP_ALL:
+func parseCatchUp(c carillonv1.CatchUp, s *carillonv1.Schedule) storagev1.CatchUp {
+	switch {
+	case c != carillonv1.CatchUp_CATCH_UP_UNSPECIFIED:
 		return storagev1.CatchUp(c)
+	case timetable.IsRecurring(s):
+		return storagev1.CatchUp_CATCH_UP_LATEST
 	}
-	v.Add("job.catch_up", "is %d, which is not a valid policy", c)
-	return storagev1.CatchUp_CATCH_UP_UNSPECIFIED
+	return storagev1.CatchUp_CATCH_UP_ALL
 }
 
 // parseRecurring translates the fields that only recurring jobs have. The catch-up rate is always stored, so that it is there if
@@ -127,17 +123,9 @@ func parseRecurring(v *validate.Violations, c *storagev1.CreateJob, spec *carill
 	if spec.CatchUpPerMinute != 0 && c.CatchUp != storagev1.CatchUp_CATCH_UP_ALL {
 		v.Add("job.catch_up_per_minute", "can only be used with CATCH_UP_ALL")
 	}
-	c.Overlap, c.StrictOverlap = parseOverlap(v, spec.Overlap), spec.StrictOverlap
+	c.Overlap, c.StrictOverlap = storagev1.Overlap(cmp.Or(spec.Overlap, carillonv1.Overlap_OVERLAP_ALLOW)), spec.StrictOverlap
 	c.CatchUpPerMinute = parsePerMinute(v, spec.CatchUpPerMinute)
 	c.PauseAfterFailures = parseFailures(v, spec.PauseAfterFailures)
-}
-
-// parseOverlap translates the rule for occurrences that overlap.
-func parseOverlap(v *validate.Violations, o carillonv1.Overlap) storagev1.Overlap {
-	if o < carillonv1.Overlap_OVERLAP_UNSPECIFIED || o > carillonv1.Overlap_OVERLAP_CANCEL_RUNNING {
-		v.Add("job.overlap", "is %d, which is not a valid policy", o)
-	}
-	return storagev1.Overlap(cmp.Or(o, carillonv1.Overlap_OVERLAP_ALLOW))
 }
 
 // parsePerMinute validates the catch-up rate and applies its default.

@@ -153,7 +153,7 @@ func (s *Service) PauseJob(ctx context.Context, req *carillonv1.PauseJobRequest)
 		// The state machine checks whether until is in the past, so that a retry after the pause has ended still gets the
 		// original result.
 		By: req.PausedBy, UntilMs: v.Instant("until", req.Until, s.Clock.NowMS()),
-		Resume: v.ResumeRule("resume_rule", req.ResumeRule),
+		Resume: storagev1.CatchUp(req.ResumeRule),
 	}
 	if err := v.Err(); err != nil {
 		return nil, err
@@ -173,7 +173,7 @@ func (s *Service) ResumeJob(ctx context.Context, req *carillonv1.ResumeJobReques
 	var v validate.Violations
 	ref := v.Job(req.Id, req.Tenant)
 	v.Key("idempotency_key", req.IdempotencyKey)
-	rule := v.ResumeRule("resume_rule", req.ResumeRule)
+	rule := storagev1.CatchUp(req.ResumeRule)
 	if err := v.Err(); err != nil {
 		return nil, err
 	}

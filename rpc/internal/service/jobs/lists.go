@@ -7,7 +7,6 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cron"
 	"github.com/carillon-scheduler/carillon/fsm/query"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
@@ -69,16 +68,9 @@ func (s *Service) jobQuery(req *carillonv1.ListJobsRequest) (query.JobQuery, int
 	filter := query.JobQuery{Where: v.Selection(req, s.Clock.NowMS()), Recurring: req.Recurring}
 	v.Text("search", req.Search, limits.MaxSearchBytes)
 	v.NewestFirst(req.NewestFirst, req.Stale || req.MaxStaleness != nil)
-	switch req.State {
-	case carillonv1.JobState_JOB_STATE_UNSPECIFIED:
-	default:
-		for state, public := range convert.JobStates {
-			if public == req.State {
-				filter.State = state
-			}
-		}
-		if filter.State == storagev1.JobState_JOB_STATE_UNSPECIFIED {
-			v.Add("state", "is %d, which is not a valid state", req.State)
+	for state, public := range convert.JobStates {
+		if public == req.State {
+			filter.State = state
 		}
 	}
 	return filter, limit, v.Err()

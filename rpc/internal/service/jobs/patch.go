@@ -75,15 +75,11 @@ func copyJobField(to, from proto.Message, name string) {
 // parseCatchUpPatch translates a new catch-up policy. Resetting it requires a schedule, because the default depends on the kind
 // of job.
 func parseCatchUpPatch(v *validate.Violations, p *carillonv1.JobPatch) storagev1.CatchUp {
-	rule := p.GetCatchUp()
-	if rule == carillonv1.CatchUp_CATCH_UP_UNSPECIFIED {
-		if p.Schedule == nil {
-			v.Add("job.catch_up", "cannot be reset without a schedule; specify a catch-up policy")
-			return storagev1.CatchUp_CATCH_UP_UNSPECIFIED
-		}
-		return parseCatchUp(v, rule, p.Schedule)
+	if p.GetCatchUp() == carillonv1.CatchUp_CATCH_UP_UNSPECIFIED && p.Schedule == nil {
+		v.Add("job.catch_up", "cannot be reset without a schedule; specify a catch-up policy")
+		return storagev1.CatchUp_CATCH_UP_UNSPECIFIED
 	}
-	return parseCatchUp(v, rule, nil)
+	return parseCatchUp(p.GetCatchUp(), p.Schedule)
 }
 
 // parsePauseState translates the states that an update may set.

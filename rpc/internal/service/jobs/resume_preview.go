@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
@@ -16,7 +17,7 @@ func (s *Service) PreviewResume(
 ) (*carillonv1.PreviewResumeResponse, error) {
 	var v validate.Violations
 	ref := v.Job(req.Id, req.Tenant)
-	rule := v.ResumeRule("resume_rule", req.ResumeRule)
+	rule := storagev1.CatchUp(req.ResumeRule)
 	if err := v.Err(); err != nil {
 		return nil, err
 	}

@@ -31,11 +31,7 @@ func parseSequence(v *validate.Violations, spec *carillonv1.JobSpec) *storagev1.
 }
 
 func checkSequenceOnFailure(v *validate.Violations, spec *carillonv1.JobSpec) {
-	switch policy := spec.GetSequenceOnFailure(); {
-	case policy == carillonv1.SequenceOnFailure_SEQUENCE_ON_FAILURE_UNSPECIFIED:
-	case carillonv1.SequenceOnFailure_name[int32(policy)] == "":
-		v.Add("job.sequence_on_failure", "is %d, which is not a valid policy", policy)
-	case spec.SequenceKey == "":
+	if spec.GetSequenceOnFailure() != carillonv1.SequenceOnFailure_SEQUENCE_ON_FAILURE_UNSPECIFIED && spec.SequenceKey == "" {
 		v.Add("job.sequence_on_failure", "is only for creating a job with a sequence_key (--sequence-key)")
 	}
 }

@@ -129,7 +129,7 @@ func (s *Pauses) DeletePauseRule(
 ) (*carillonv1.DeletePauseRuleResponse, error) {
 	var v validate.Violations
 	v.Name("id", req.Id)
-	resume := v.ResumeRule("resume_rule", req.ResumeRule)
+	resume := storagev1.CatchUp(req.ResumeRule)
 	if err := v.Err(); err != nil {
 		return nil, err
 	}

@@ -68,17 +68,14 @@ func (r *logReader) refusal(h holder, lines []*carillonv1.LogLine) (outcome, why
 	return "accepted", ""
 }
 
-// clean truncates a line's text, and replaces its other invalid fields with their defaults.
+// clean truncates a line's text, and replaces an invalid time with the current one.
 func (r *logReader) clean(line *carillonv1.LogLine) attemptlog.Line {
-	clean := attemptlog.Line{Number: line.Number, Time: time.UnixMilli(r.nowMS), Text: apierror.CutText(line.Text, attemptlog.MaxLineBytes)}
+	clean := attemptlog.Line{
+		Number: line.Number, Time: time.UnixMilli(r.nowMS), Level: line.Level, Stream: line.Stream,
+		Text: apierror.CutText(line.Text, attemptlog.MaxLineBytes),
+	}
 	if line.Time.IsValid() && line.Time.Seconds > 0 {
 		clean.Time = line.Time.AsTime()
-	}
-	if _, ok := carillonv1.LogLevel_name[int32(line.Level)]; ok {
-		clean.Level = line.Level
-	}
-	if _, ok := carillonv1.LogStream_name[int32(line.Stream)]; ok {
-		clean.Stream = line.Stream
 	}
 	return clean
 }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/fsm/bound"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -94,5 +95,21 @@ func TestEveryFilterKeepsItsPageTokens(t *testing.T) {
 		if got := nextToken(t, h, c[0]+"&"); !strings.HasPrefix(got, c[1]) {
 			t.Errorf("%s issues %q, want %q at its start", c[0], got, c[1])
 		}
+	}
+}
+
+// A leader of version 0.5.0 keeps a shard below the base level until its own upgrade is complete.
+func TestATaskWithWhereIsRefusedWhileAShardWouldIgnoreIt(t *testing.T) {
+	s := newJobScene(t, bound.BaseLevel-1)
+	s.deadLetter(&v1.JobSpec{Id: "dead"})
+	s.create(&v1.JobSpec{Id: "waiting", Schedule: in(time.Hour)})
+	where := &v1.ExecutionFilter{Handler: "none"}
+
+	purged, err := s.PurgeDeadLetters(t.Context(), &v1.PurgeDeadLettersRequest{Where: where})
+	expectUpgradeAdvice(t, "a purge", "where", err)
+	cancelled, err := s.services.backlog.CancelExecutions(t.Context(), &v1.CancelExecutionsRequest{Where: where})
+	expectUpgradeAdvice(t, "a cancellation", "where", err)
+	if n := purged.GetTask().GetDoneCount() + cancelled.GetTask().GetDoneCount(); n > 0 {
+		t.Errorf("%d executions that do not match were purged or cancelled", n)
 	}
 }

@@ -80,7 +80,7 @@ func newServices(opts Options) *services {
 		queues:  &queues.Service{Store: opts.Queues, Shards: source, Clock: clock, Claims: claims, Workers: opts.ClusterWorkers},
 		tenants: &queues.Tenants{Store: opts.Tenants, Usage: opts.Admitter, Clock: clock},
 		pauses:  &queues.Pauses{Store: opts.Pauses, Clock: clock},
-		backlog: &executions.Backlog{Shards: shards, Tasks: gate, Clock: clock, Log: log},
+		backlog: &executions.Backlog{Level: level, Shards: shards, Tasks: gate, Clock: clock, Log: log},
 		cluster: &cluster.Service{
 			Status: opts.Status, Operator: opts.Operator, Verifier: opts.Verifier, Clock: clock, Shards: source,
 			Splits: opts.Splitter, Regions: opts.Regions,

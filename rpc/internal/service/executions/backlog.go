@@ -29,6 +29,7 @@ const filterTaskWait = 2 * time.Second
 
 // Backlog has a method for each call. It is safe for concurrent use.
 type Backlog struct {
+	Level  *propose.LevelGate
 	Shards propose.Client
 	Tasks  backend.TaskRunner
 	Clock  backend.Clock
@@ -165,6 +166,9 @@ func (s *Backlog) runFilterTask(
 		return nil, err
 	}
 	filter := validate.TaskFilter(req, where)
+	if err := s.Level.RequireFilter(ctx, filter); err != nil {
+		return nil, err
+	}
 	id := cmp.Or(req.GetRequestId(), propose.NewID())
 	start := &storagev1.StartTask{
 		// A tenant's name has no tilde, so two tenants never share a task.

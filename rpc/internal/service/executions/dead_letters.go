@@ -101,6 +101,9 @@ func (s *Service) deadLetters(
 		blocked = s.blockedByFilter(ctx, selected)
 	}
 	filter := validate.TaskFilter(req, selected)
+	if err := s.Level.RequireFilter(ctx, filter); err != nil {
+		return nil, err
+	}
 	progress, err := propose.AwaitTask(ctx, func(ctx context.Context) (backend.TaskProgress, error) {
 		return s.Tasks.RunTask(ctx, &storagev1.StartTask{Id: taskID, Kind: kind, Filter: filter, Order: order, Origin: call.Origin(ctx)})
 	})

@@ -83,5 +83,5 @@ func secretText(content []byte) string {
 }
 
 func isUnprintable(r rune) bool {
-	return !unicode.IsPrint(r) && !unicode.IsSpace(r)
+	return r == unicode.ReplacementChar || !unicode.IsPrint(r) && !unicode.IsSpace(r)
 }

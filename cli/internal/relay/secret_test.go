@@ -48,9 +48,13 @@ func TestSecretWithAMisplacedPrefixIsRejected(t *testing.T) {
 }
 
 func TestBinaryKeyThatStartsLikeAByteOrderMarkIsUnchanged(t *testing.T) {
-	const random = "\xff\xfe\x01\x00\x93\xd8\x17\x44\xa1\x07\xc2\x5e\x80\x99\x31\xf0"
-	if key, err := ParseSecret([]byte(random)); err != nil || string(key) != random {
-		t.Errorf("key %q, %v", key, err)
+	for _, random := range []string{
+		"\xff\xfe\x01\x00\x93\xd8\x17\x44\xa1\x07\xc2\x5e\x80\x99\x31\xf0",
+		"\xff\xfe\xfd\xff\x93\x58\x17\x54\xa1\x57\xc2\x5e\x80\x59\x31\x50", // printable, but with U+FFFD
+	} {
+		if key, err := ParseSecret([]byte(random)); err != nil || string(key) != random {
+			t.Errorf("key %q, %v", key, err)
+		}
 	}
 }
 

@@ -27,7 +27,7 @@ func inUTF16(order binary.AppendByteOrder, text string) string {
 }
 
 func TestTextIsDecodedToUTF8(t *testing.T) {
-	text := strings.Repeat("id: é😀\r\n", 2000)
+	text := strings.Repeat("id: é😀\uFFFD\r\n", 2000)
 	for file, want := range map[string]string{
 		"": "", "a": "a", "\uFEFF": "", text: text, "\uFEFF" + text: text,
 		inUTF16(binary.LittleEndian, "\uFEFF"+text): text,
@@ -46,6 +46,7 @@ func TestTextIsDecodedToUTF8(t *testing.T) {
 func TestWhatCannotBeDecodedIsRefusedWithTheCause(t *testing.T) {
 	for file, want := range map[string]error{
 		"\xff\xfea\x00b": errBadUTF16, "\xff\xfe\x00\xd8a\x00": errBadUTF16, "\xff\xfe\x00\xd8": errBadUTF16,
+		"\xff\xfe\xfd\xff\x00\xd8a\x00": errBadUTF16, "\xfe\xff\xff\xfd\xfd": errBadUTF16, // after the author's own U+FFFD
 		inUTF16(binary.BigEndian, "\uFEFF"+strings.Repeat("a", 9000)) + "\xdc\x00\x00a": errBadUTF16,
 		inUTF16(binary.LittleEndian, "id: a"):                                           errBinary,
 		inUTF16(binary.BigEndian, "id: a"):                                              errBinary,

@@ -50,11 +50,20 @@ func (d decoder) Transform(dst, src []byte, atEOF bool) (written, read int, err 
 	if at := bytes.IndexByte(text, 0); at >= 0 {
 		return at, read, errBinary
 	}
-	// In text that was only copied, a replacement character is the author's.
-	if at := bytes.Index(text, []byte("\uFFFD")); at >= 0 && !bytes.HasSuffix(src[:read], text) {
+	if at := bytes.Index(text, []byte("\uFFFD")); at >= 0 && !isLossless(text, src[:read]) {
 		return at, read, errBadUTF16
 	}
 	return written, read, err
+}
+
+// isLossless reports whether text encodes back to the end of src, in which case its replacement characters are the author's.
+func isLossless(text, src []byte) bool {
+	for _, order := range []unicode.Endianness{unicode.LittleEndian, unicode.BigEndian} {
+		if encoded, err := unicode.UTF16(order, unicode.IgnoreBOM).NewEncoder().Bytes(text); err == nil && bytes.HasSuffix(src, encoded) {
+			return true
+		}
+	}
+	return bytes.HasSuffix(src, text)
 }
 
 // ReadFile returns the decoded content of a file of at most limit bytes.

@@ -60,7 +60,7 @@ func (b *bucket) explain(ctx context.Context, err error) error {
 		return nil
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case response.code == "NoSuchKey", response.code == "NotFound":
+	case response.code == "NoSuchKey":
 		return fs.ErrNotExist
 	case response.status == http.StatusPreconditionFailed:
 		return fs.ErrExist

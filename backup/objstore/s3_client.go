@@ -48,7 +48,8 @@ type S3Options struct {
 // s3Client holds the SDK's client for one bucket.
 type s3Client struct {
 	// server is the endpoint, for messages.
-	server string
+	server  string
+	options s3.Options
 	// initial is for the configured region. located is for the bucket's, and is nil until that is known.
 	initial *s3.Client
 	located atomic.Pointer[s3.Client]
@@ -72,7 +73,7 @@ func newS3Client(options S3Options) (*s3Client, error) {
 		return nil, err
 	}
 	o := s3.Options{
-		Region: settings.config.Region, Credentials: provider, HTTPClient: newHTTPClient(settings.authorities()), Retryer: aws.NopRetryer{},
+		Credentials: provider, HTTPClient: newHTTPClient(settings.authorities()), Retryer: aws.NopRetryer{},
 		// Not every server has the newer checksums or "Expect: 100-continue".
 		RequestChecksumCalculation:   aws.RequestChecksumCalculationWhenRequired,
 		ResponseChecksumValidation:   aws.ResponseChecksumValidationWhenRequired,
@@ -88,11 +89,24 @@ func newS3Client(options S3Options) (*s3Client, error) {
 	} else {
 		o.BaseEndpoint, o.UsePathStyle = &c.server, !virtualHosts.MatchString(endpoint.Hostname())
 	}
-	c.initial = s3.New(o)
+	c.options = o
+	c.initial = c.forRegion(settings.config.Region)
 	if options.Region != "" {
 		c.located.Store(c.initial)
 	}
 	return c, nil
+}
+
+// forRegion returns a client that signs for a region. The SDK accepts only a region that can be part of a host name, but a server with its
+// own address may have any, so there the region goes only to the signer.
+func (c *s3Client) forRegion(region string) *s3.Client {
+	o := c.options
+	if o.BaseEndpoint == nil {
+		o.Region = region
+		return s3.New(o)
+	}
+	o.Region = "us-east-1"
+	return s3.New(o, s3.WithSigV4SigningRegion(region))
 }
 
 // makePortable removes two additions of the SDK that Amazon S3 does not need, and that other servers and proxies refuse or rewrite.
@@ -112,8 +126,7 @@ func (c *s3Client) inRegionOf(ctx context.Context, bucket string) (*s3.Client, e
 	if client := c.located.Load(); client != nil {
 		return client, nil
 	}
-	o := c.initial.Options()
-	responses := &regionRecorder{next: o.HTTPClient}
+	responses := &regionRecorder{next: c.options.HTTPClient}
 	record := func(o *s3.Options) { o.HTTPClient = responses }
 	location, err := c.initial.GetBucketLocation(ctx, &s3.GetBucketLocationInput{Bucket: &bucket}, record)
 	switch r := responseOf(err); {
@@ -130,9 +143,12 @@ func (c *s3Client) inRegionOf(ctx context.Context, bucket string) (*s3.Client, e
 	default:
 		return nil, err
 	}
-	o.Region = cmp.Or(responses.region, o.Region)
-	c.located.Store(s3.New(o))
-	return c.located.Load(), nil
+	client := c.initial
+	if responses.region != "" {
+		client = c.forRegion(responses.region)
+	}
+	c.located.Store(client)
+	return client, nil
 }
 
 // regionRecorder notes the region that a response names. The SDK drops it from errors.

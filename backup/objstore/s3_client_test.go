@@ -1,7 +1,9 @@
 package objstore
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -233,6 +235,51 @@ func TestTheServerIsAskedOnceForTheRegion(t *testing.T) {
 		must(t, err)
 		must(t, b.Remove(t.Context(), "a"))
 		must(t, b.Remove(t.Context(), "b"))
+	}
+}
+
+func TestAnotherServerMayHaveARegionThatIsNoHostName(t *testing.T) {
+	useAccessKey(t)
+	const want = "rack_1"
+	for _, configured := range []string{"", want} {
+		options := S3Options{Endpoint: "127.0.0.1:1", Region: configured}
+		b, err := bucketBehind(options, roundTripper(func(r *http.Request) (*http.Response, error) {
+			if r.URL.Query().Has("location") {
+				return s3Response(http.StatusOK, "<LocationConstraint>"+want+"</LocationConstraint>"), nil
+			}
+			if _, region := signer(r); region != want {
+				t.Errorf("a request is signed for %s, want %s", region, want)
+			}
+			return s3Response(http.StatusNoContent, ""), nil
+		}))
+		must(t, err)
+		must(t, b.Remove(t.Context(), "a"))
+	}
+}
+
+func TestARefusalWithoutACodeIsReadByItsRequest(t *testing.T) {
+	useAccessKey(t)
+	refusing := func(region string, lookup int) *bucket {
+		options := S3Options{Endpoint: "127.0.0.1:1", Region: region}
+		b, err := bucketBehind(options, roundTripper(func(r *http.Request) (*http.Response, error) {
+			if r.URL.Query().Has("location") {
+				return s3Response(lookup, ""), nil
+			}
+			return s3Response(http.StatusNotFound, "<html><body>Not found</body></html>"), nil
+		}))
+		must(t, err)
+		return b
+	}
+	_, listErr := refusing("us-east-1", 0).List(t.Context(), "")
+	_, openErr := refusing("", http.StatusNotFound).Open(t.Context(), "a")
+	removeErr := refusing("", http.StatusNotFound).Remove(t.Context(), "a")
+	for name, err := range map[string]error{"List": listErr, "Open": openErr, "Remove": removeErr} {
+		if !strings.Contains(fmt.Sprint(err), `has no bucket "backups"`) {
+			t.Errorf("%s without a bucket: %v", name, err)
+		}
+	}
+	if _, err := refusing("", http.StatusForbidden).Open(t.Context(), "a"); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("a missing file in a bucket whose region is hidden: %v", err)
 	}
 }
 

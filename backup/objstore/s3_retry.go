@@ -91,6 +91,15 @@ func responseOf(err error) (r response) {
 	} else if request, ok := errors.AsType[*url.Error](err); ok {
 		r.text = request.Error()
 	}
+	// For a response without a code, as from a proxy, the SDK uses the name of its status.
+	switch call, _ := errors.AsType[*smithy.OperationError](err); {
+	case r.code == "Forbidden":
+		r.code = "AccessDenied"
+	case r.code == "NotFound" && slices.Contains([]string{"GetObject", "DeleteObject"}, call.Operation()):
+		r.code = "NoSuchKey"
+	case r.code == "NotFound":
+		r.code = "NoSuchBucket"
+	}
 	return r
 }
 

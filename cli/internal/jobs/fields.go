@@ -76,7 +76,7 @@ func jobRows(c *cmd.Call, j *carillonv1.Job) [][]string {
 		{"queue", j.GetQueue()},
 		{"pause reason", j.GetPauseReason()},
 	}, queues.PauseRows(j.GetPausedBy(), j.GetPauseUntil(), j.GetResumeRule()), [][]string{
-		{"parked", shownIf(j.GetParked(), "yes: due, but its queue, its tenant or a matching rule is paused")},
+		{"parked", shownIf(j.GetParked(), "yes: its queue, its tenant or a matching rule is paused")},
 		{"schedule", scheduleText(j.GetSchedule())},
 	}, scheduleRows(j.GetSchedule()), next, [][]string{
 		{"runs", runsText(j)},

@@ -76,7 +76,7 @@ var steps = []step{
 	{name: "Helm chart and Compose file", command: "make test-deploy", lane: waiting,
 		covers: slices.Concat(binary, paths("deploy integration/deploy"))},
 	{name: "alert rules", command: "make test-alerts", lane: waiting, covers: paths("deploy/prometheus")},
-	{name: "comparison with River and NATS", command: "make test-peers", lane: waiting, covers: slices.Concat(server, paths("integration/bench"))},
+	{name: "comparison with River and NATS", command: "make test-peers", lane: waiting, covers: slices.Concat(server, paths("cli/bench integration/bench"))},
 	{name: "demo", command: "make demo", lane: waiting, covers: binary},
 }
 

@@ -25,7 +25,7 @@ func TestChangeNamesWhatWouldNotArrive(t *testing.T) {
 		"Note: the invalid UTF-8":      {Note: new("\xff")},
 		"Extra: an integer above 2^53": {Extra: map[string]any{"id": []int64{1<<53 + 1}}},
 		"Extra: a time.Time":           {Extra: map[string]any{"at": time.Now()}},
-		"Extra: a jsoncheck.order":     {Extra: map[string]any{"other": &order{}}},
+		"Extra: a values.order":        {Extra: map[string]any{"other": &order{}}},
 		"Extra: an integer above":      {Extra: map[string]any{"id": json.Number("9007199254740993")}},
 		"Extra: a map[int]bool":        {Extra: map[string]any{"set": map[int]bool{1: true}}},
 		"Hidden: a struct":             {Hidden: struct{ id int }{1}},

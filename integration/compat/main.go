@@ -45,7 +45,7 @@ var surfaces = []surface{
 	{"protobuf schemas", "proto.binpb.gz", recordProto, compareProto},
 	listSurface("REST routes", "routes.txt", listRoutes, listRoutes),
 	listSurface("command line", "cli.txt", listCommandLine, listCommandLine),
-	listSurface("documented names of the SDKs", "names.txt", listDocumentedNames, listSourceNames),
+	listSurface("documented names of the SDKs", "names.txt", listDocumentedNames, listCurrentNames),
 }
 
 func main() {

@@ -26,6 +26,24 @@ var sdkSources = map[string][]string{"go": {"client", "notify"}, "py": {"python/
 // userPages are the pages that show how to use the SDKs.
 var userPages = []string{"README.md", "python/README.md", "typescript/README.md", "docs/guides/*.md"}
 
+// coincidences are words that 0.5.0's guides show and that an SDK's source had for an unrelated purpose. Empty the list when the next
+// release is recorded.
+var coincidences = []string{
+	"go CompleteExecution", "go HeartbeatExecution", "go attempt_timeout", // names of the API, which the check of the schemas covers
+	"go Table",                // SQLAlchemy's class
+	"go Timestamp", "ts Host", // HTTP headers
+	"ts Name", // a field in the Go SDK
+}
+
+// listCurrentNames is listSourceNames with the coincidences, whose absence breaks no program.
+func listCurrentNames(ctx context.Context, t *tree) ([]item, error) {
+	items, err := listSourceNames(ctx, t)
+	for _, text := range coincidences {
+		items = append(items, item{text: text})
+	}
+	return items, err
+}
+
 // announcedNames returns the names that the changelog's section for the next release has in backticks.
 func announcedNames(t *tree) (map[string]bool, error) {
 	text, err := os.ReadFile(filepath.Join(t.dir, "CHANGELOG.md"))

@@ -31,7 +31,7 @@ func printResult(w io.Writer, r result) {
 	}
 }
 
-// printReport prints the time of the slow Go packages and of every step.
+// printReport prints the time of the slow Go packages and of every step, and then what has failed.
 func printReport(w io.Writer, results []result, elapsed time.Duration) {
 	fmt.Fprintln(w, "\n=== Go packages whose tests took 5 seconds or more (several run at once; compiling is not included)")
 	seconds := packageSeconds(results)
@@ -56,7 +56,19 @@ func printReport(w io.Writer, results []result, elapsed time.Duration) {
 		}
 	}
 	fmt.Fprintf(w, "%7.0f  %7.0f  total\n", elapsed.Seconds(), cpu.Seconds())
+
+	for _, r := range results {
+		if failures := failureLine.FindAllString(r.output, maxFailures); r.err != nil {
+			fmt.Fprintf(w, "\n=== what failed in %s\n%s\n", r.name, strings.Join(failures, "\n"))
+		}
+	}
 }
+
+// failureLine matches the lines in which go test, pytest, Node.js and make name a failure. The report repeats at most maxFailures of
+// them for each step, because the end of a long log is all that some viewers show.
+var failureLine = regexp.MustCompile(`(?m)^(?:--- FAIL: |FAIL\t|FAILED |ERROR \S+\.py|✖ |make\S*: \*\*\* ).*`)
+
+const maxFailures = 10
 
 // packageLine matches the last line that go test prints for a package.
 var packageLine = regexp.MustCompile(`(?m)^(?:ok|FAIL)\s+github\.com/[^/]+/[^/\s]+(\S*)\s+([0-9.]+)s`)

@@ -223,6 +223,29 @@ func TestAFailedSuiteLosesItsRecordAndFailsTheRun(t *testing.T) {
 	m.expectSuites("after a failure", "Python SDK")
 }
 
+func TestTheReportEndsWithTheTestsThatFailed(t *testing.T) {
+	t.Parallel()
+	failed := func(output string) outcome { return outcome{output: output, err: errors.New("exit status 2")} }
+	var report strings.Builder
+	printReport(&report, []result{
+		{name: "Go", outcome: failed("ok  \tfirst\t1s\n--- FAIL: TestOne (1s)\n    one_test.go:1: a log\nFAIL\n")},
+		{name: "passing", outcome: outcome{output: "FAILED is only a word here\n"}},
+		{name: "Python", outcome: failed("..F\nFAILED tests/test_a.py::test_b - TimeoutError\nmake: *** [test-python] Error 1\n")},
+	}, 0)
+	const want = `total
+
+=== what failed in Go
+--- FAIL: TestOne (1s)
+
+=== what failed in Python
+FAILED tests/test_a.py::test_b - TimeoutError
+make: *** [test-python] Error 1
+`
+	if !strings.HasSuffix(report.String(), want) {
+		t.Errorf("the report is:\n%s", &report)
+	}
+}
+
 func TestASuiteWhoseFilesChangeWhileItRunsIsNotRecorded(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)

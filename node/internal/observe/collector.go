@@ -47,7 +47,7 @@ var metaGauges = []metaGauge{
 	gaugeOf("carillon_executions_blocked", "Executions that are due but wait for an earlier job of their sequence.", (*storagev1.Meta).GetBlocked),
 	gaugeOf("carillon_sequences_stalled", "Sequences whose first job is a dead letter.", (*storagev1.Meta).GetStalledSequences),
 	gaugeOf("carillon_workflows_running", "Workflow runs that have started and not finished.", (*storagev1.Meta).GetRunning),
-	gaugeOf("carillon_jobs_parked", "Recurring jobs that are due but paused.", (*storagev1.Meta).GetParked),
+	gaugeOf("carillon_jobs_parked", "Recurring jobs that wait for the end of a pause.", (*storagev1.Meta).GetParked),
 	gaugeOf("carillon_dead_letters", "Dead letters stored.", (*storagev1.Meta).GetDead),
 }
 

@@ -1759,7 +1759,7 @@ type Job struct {
 	PauseUntil *timestamppb.Timestamp `protobuf:"bytes,42,opt,name=pause_until,json=pauseUntil,proto3" json:"pause_until,omitempty"`
 	// The policy for occurrences that fall due during the pause. If unspecified, catch_up applies.
 	ResumeRule CatchUp `protobuf:"varint,43,opt,name=resume_rule,json=resumeRule,proto3,enum=carillon.v1.CatchUp" json:"resume_rule,omitempty"`
-	// Whether the job is due but waiting for the end of a queue pause, tenant pause or pause rule.
+	// Whether the job has fallen due or been resumed during a queue pause, tenant pause or pause rule, and waits for its end.
 	Parked bool `protobuf:"varint,44,opt,name=parked,proto3" json:"parked,omitempty"`
 	// The pauses other than its own that apply to the job, each as queue:NAME, tenant:NAME or rule:ID. Set only for an
 	// active or paused job, and only by GetJob, ListJobs and ResumeJob.

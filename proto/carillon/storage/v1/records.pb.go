@@ -2017,7 +2017,7 @@ type Job struct {
 	ZoneChange *ZoneChange `protobuf:"bytes,32,opt,name=zone_change,json=zoneChange,proto3" json:"zone_change,omitempty"`
 	// Set while the job is paused, if the pause has details other than a reason.
 	Pause *Pause `protobuf:"bytes,40,opt,name=pause,proto3" json:"pause,omitempty"`
-	// Set if the job is due but stopped by a queue, tenant or rule pause. It then has a parked row instead of a timer.
+	// Set if the job has fallen due or been resumed during a queue, tenant or rule pause. It then has a parked row instead of a timer.
 	Parked bool `protobuf:"varint,41,opt,name=parked,proto3" json:"parked,omitempty"`
 	// The catch-up policy for occurrences up to held_to_ms. Set while some of them are undecided and it differs from the
 	// job's own.

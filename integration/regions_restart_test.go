@@ -52,10 +52,14 @@ func (s *server) sendAs(token, request, body string) (status int, response strin
 
 func (s *server) awaitResponse(token, request string, want int) {
 	s.t.Helper()
-	await(s.t, fmt.Sprint(request, " responds with ", want), func() bool {
-		status, _, _ := s.sendAs(token, request, "")
+	var status int
+	var body string
+	if !poll(func() bool {
+		status, body, _ = s.sendAs(token, request, "")
 		return status == want
-	})
+	}) {
+		s.t.Fatalf("timed out waiting until %s responds with %d: %d %s", request, want, status, body)
+	}
 }
 
 func TestStandbysRestartWithoutTheHomeAndReturnToIt(t *testing.T) {

@@ -110,7 +110,7 @@ func (c *ControlCopy) MayLackHome(region string) bool {
 	return c != nil && c.Regions.MayLackHome(region)
 }
 
-// Locate adds the node ids and localities in the copy, which may be nil, to stores of which only the addresses are known.
+// Locate adds the node ids, localities and levels in the copy, which may be nil, to stores of which only the addresses are known.
 func (c *ControlCopy) Locate(stores []control.StoreRecord) {
 	if c == nil {
 		return
@@ -118,7 +118,7 @@ func (c *ControlCopy) Locate(stores []control.StoreRecord) {
 	for i := range stores {
 		s := &stores[i]
 		if at := slices.IndexFunc(c.Stores, func(r control.StoreRecord) bool { return r.UUID == s.UUID }); at >= 0 {
-			s.NodeID, s.Locality = c.Stores[at].NodeID, c.Stores[at].Locality
+			s.NodeID, s.Locality, s.Level = c.Stores[at].NodeID, c.Stores[at].Locality, c.Stores[at].Level
 		}
 	}
 }

@@ -15,6 +15,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/control"
+	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -99,6 +101,19 @@ func newTestCopier(t *testing.T, saved *ControlCopy) *Copier {
 		Engine: engine, Saved: saved, NowMS: nowMS, Covered: func() map[uint32]int64 { return map[uint32]int64{1: 2000} },
 		Changed: func(control.Regions) {}, Fatal: func(err error) { t.Error(err) }, Logger: slog.New(slog.DiscardHandler),
 	})
+}
+
+func TestOnlyAPeerThatWasOldInTheCopyIsOldAtTheStart(t *testing.T) {
+	saved := &ControlCopy{Stores: []control.StoreRecord{
+		{UUID: "current", NodeID: 1, Level: bound.BaseLevel}, {UUID: "old", NodeID: 2, Level: bound.BaseLevel - 1},
+	}}
+	known := []control.StoreRecord{{UUID: "current"}, {UUID: "old"}, {UUID: "newer than the copy"}}
+	saved.Locate(known)
+	for _, s := range known {
+		if isOld := cluster.IsOld(s); isOld != (s.UUID == "old") {
+			t.Errorf("IsOld is %v for the store %q", isOld, s.UUID)
+		}
+	}
 }
 
 func TestWithoutTheControlPlaneTheCopyKeepsItsTimeAndGetsTheLatestRegionsAndCoveredTimes(t *testing.T) {

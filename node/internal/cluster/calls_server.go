@@ -25,7 +25,8 @@ type callServer struct {
 }
 
 // Serve responds to the calls on conn until it ends, and waits for their handlers. When stopping ends, it asks the caller to use HTTP.
-func (s callServer) Serve(stopping context.Context, conn net.Conn) {
+// It ends the connection if isRefused, which it asks for each frame, returns true.
+func (s callServer) Serve(stopping context.Context, conn net.Conn, isRefused func() bool) {
 	var handlers sync.WaitGroup
 	defer handlers.Wait()
 	connected, disconnect := context.WithCancel(context.Background())
@@ -35,6 +36,10 @@ func (s callServer) Serve(stopping context.Context, conn net.Conn) {
 
 	var cancels sync.Map // of the running calls, by id
 	err := transfer(connected, conn, out, func(f frame) {
+		if isRefused() {
+			disconnect()
+			return
+		}
 		switch f.kind {
 		case kindPropose, kindPoll:
 			awaited, cancel := context.WithCancel(connected)

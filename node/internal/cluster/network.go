@@ -181,9 +181,8 @@ func (nw *Network) Close() error { return nw.files.Close() }
 func (nw *Network) Start(work, links *loop.Group) {
 	working, stopWorking := context.WithCancel(context.Background())
 	nw.mux.Handle(peer.ProtoCalls, func(conn net.Conn) {
-		if !nw.isOld(peer.StoreOf(conn.(*tls.Conn).ConnectionState())) {
-			nw.forwarded.Serve(working, conn)
-		}
+		store := peer.StoreOf(conn.(*tls.Conn).ConnectionState())
+		nw.forwarded.Serve(working, conn, func() bool { return nw.isOld(store) })
 	})
 	links.Start("port", nw.mux.Run)
 	links.Start("calls to other nodes", func(ctx context.Context) error {

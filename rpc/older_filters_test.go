@@ -99,7 +99,7 @@ func TestEveryFilterKeepsItsPageTokens(t *testing.T) {
 }
 
 // A leader of version 0.5.0 keeps a shard below the base level until its own upgrade is complete.
-func TestATaskWithWhereIsRefusedWhileAShardWouldIgnoreIt(t *testing.T) {
+func TestATaskIsRefusedWhileAShardWouldIgnorePartOfItsFilter(t *testing.T) {
 	s := newJobScene(t, bound.BaseLevel-1)
 	s.deadLetter(&v1.JobSpec{Id: "dead"})
 	s.create(&v1.JobSpec{Id: "waiting", Schedule: in(time.Hour)})
@@ -107,6 +107,10 @@ func TestATaskWithWhereIsRefusedWhileAShardWouldIgnoreIt(t *testing.T) {
 
 	purged, err := s.PurgeDeadLetters(t.Context(), &v1.PurgeDeadLettersRequest{Where: where})
 	expectUpgradeAdvice(t, "a purge", "where", err)
+	_, err = s.PurgeDeadLetters(t.Context(), &v1.PurgeDeadLettersRequest{Sequence: &v1.DeadLetterSequenceFilter{Key: "none"}})
+	expectUpgradeAdvice(t, "a purge of a sequence", "where", err)
+	_, err = s.RequeueDeadLetters(t.Context(), &v1.RequeueDeadLettersRequest{Group: &v1.DeadLetterGroupFilter{Id: "0123456789abcdef"}})
+	expectUpgradeAdvice(t, "a requeue of a group", "where", err)
 	cancelled, err := s.services.backlog.CancelExecutions(t.Context(), &v1.CancelExecutionsRequest{Where: where})
 	expectUpgradeAdvice(t, "a cancellation", "where", err)
 	if n := purged.GetTask().GetDoneCount() + cancelled.GetTask().GetDoneCount(); n > 0 {

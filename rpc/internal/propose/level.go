@@ -111,13 +111,13 @@ func (g *LevelGate) RequireOptions(ctx context.Context, t *storagev1.Template, n
 	return nil
 }
 
-// RequireFilter is RequireLevel for the filter of a task. A shard below bound.BaseLevel ignores its selection, and would affect executions
-// that do not match. A leader of version 0.5.0 serves such a shard until its own upgrade is complete.
+// RequireFilter is RequireLevel for the filter of a task. A shard at a lower level ignores these fields, and would affect executions that do
+// not match. A leader of version 0.5.0 serves such a shard until its own upgrade is complete.
 func (g *LevelGate) RequireFilter(ctx context.Context, f *storagev1.Filter) error {
-	if f.Selection == nil {
+	if f.Selection == nil && f.SequenceKey == "" && f.DeadGroup == "" {
 		return nil
 	}
-	return g.RequireLevel(ctx, bound.BaseLevel, "selecting with where")
+	return g.RequireLevel(ctx, bound.BaseLevel, "selecting with group, sequence or where")
 }
 
 // RequireLevel returns failed_precondition, naming the feature, unless every shard has reached the level.

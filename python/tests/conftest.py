@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from support import SOURCE, Proxy
+from support import SOURCE, LeaseProxy, Proxy
 
 import carillon
 from carillon.testing import Server
@@ -67,6 +67,11 @@ def app(make_app) -> carillon.App:
 @pytest.fixture
 def proxy(server: Server, cleanup: ExitStack) -> Proxy:
     return cleanup.enter_context(Proxy(server.address))
+
+
+@pytest.fixture
+def lease_proxy(cleanup: ExitStack) -> LeaseProxy:
+    return cleanup.enter_context(LeaseProxy(cleanup.enter_context(Server())))
 
 
 @pytest.fixture

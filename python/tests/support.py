@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import carillon
+from carillon.testing import Server
 
 ROOT = Path(__file__).parents[2]
 SOURCE = ROOT / "python" / "src"
@@ -146,6 +147,27 @@ class Proxy(ThreadingHTTPServer):
 
     def limit_size(self, limit: int) -> None:
         self.intercept = lambda call: Reply(413) if call.size > limit else call.forward()
+
+
+class LeaseProxy(Proxy):
+    """A proxy for a server on the virtual clock, whose leases end only when the test says so."""
+
+    def __init__(self, server: Server) -> None:
+        super().__init__(server.address)
+        self.advance = server.advance
+
+    def enqueue(self, job: carillon.Job[Any]) -> carillon.JobHandle[Any]:
+        handle = job.enqueue()
+        self.advance(0.001)
+        return handle
+
+    def lose_leases(self, length: float) -> None:
+        """Drops all heartbeats from now on, and lets the leases of a length expire."""
+        self.intercept = lambda call: None if call.method == "Heartbeat" else call.forward()
+        self.advance(length + 1)
+
+    def pass_all(self) -> None:
+        self.intercept = lambda call: call.forward()
 
 
 class _ProxyHandler(BaseHTTPRequestHandler):

@@ -181,6 +181,13 @@ def test_a_call_moves_to_another_node(make_app, proxy, server, queue, fault):
     assert not proxy.bodies("CreateJob")
 
 
+def test_a_call_moves_on_from_a_node_that_has_served_earlier_ones(make_app, proxy, server):
+    app = make_app([proxy.address, server.address])
+    app.job("a").enqueue()
+    proxy.intercept = lambda call: Reply(502)
+    assert app.job("a").enqueue().state()
+
+
 def test_a_client_follows_the_leader(make_app, proxy, server, cleanup):
     def hinting(hint):
         return lambda call: Reply((reply := call.forward()).status, reply.body, {"Carillon-Leader": hint})

@@ -102,23 +102,20 @@ def test_a_crash_repeats_no_recorded_step(app, queue, work, effects, monkeypatch
     assert effects() == ["1", "2", "3"]
 
 
-def test_d2_a_worker_that_has_lost_its_lease_is_refused_and_stops(make_app, proxy, work):
-    app, thawed, seen = make_app(proxy.address), threading.Event(), []
-    proxy.intercept = lambda call: None if call.method == "Heartbeat" else call.forward()
+def test_d2_a_worker_that_has_lost_its_lease_is_refused_and_stops(make_app, lease_proxy, work):
+    app, seen = make_app(lease_proxy.address), []
 
-    @app.task(lease=1, retry=carillon.Retry(max_attempts=1, max_lost=1))
+    @app.task(lease=30, retry=carillon.Retry(max_attempts=1, max_lost=1))
     def frozen():
         with contextlib.suppress(BaseException):
-            seen.append(current().run("stale", thawed.wait, HANG))
+            seen.append(current().run("stale", lease_proxy.lose_leases, 30))
         with contextlib.suppress(BaseException):
             current().run("next", seen.append, "next")
         seen.append(current().cancelled.wait(HANG) and current().reason)
 
     work(app)
-    job = frozen.enqueue()
-    eventually(lambda: job.state() == "dead")
-    thawed.set()
-    assert eventually(lambda: seen) == ["lease_lost"] and job.journal() == []
+    job = lease_proxy.enqueue(frozen.job())
+    assert eventually(lambda: seen) == ["lease_lost"] and job.state() == "dead" and job.journal() == []
 
 
 def test_d5_one_slot_gathers_many_children_and_resumes_once(make_app, proxy, work):

@@ -126,23 +126,22 @@ def test_no_function_runs_when_the_journal_is_full(app, work):
 
 
 @pytest.mark.parametrize("is_lost", [False, True])
-def test_a_function_runs_after_the_first_lease_length_only_if_the_lease_was_renewed(make_app, proxy, work, is_lost):
-    app, thawed, ran, ended = make_app(proxy.address), threading.Event(), [], threading.Event()
-    proxy.intercept = lambda call: None if call.method == "Heartbeat" and is_lost and not thawed.is_set() else call.forward()
+def test_a_function_runs_after_the_first_lease_length_only_if_the_lease_was_renewed(make_app, lease_proxy, work, is_lost):
+    app, ran, ended = make_app(lease_proxy.address), [], threading.Event()
 
-    @app.task(lease=1 if is_lost else 3, retry=carillon.Retry(max_attempts=1, max_lost=1))
+    @app.task(lease=2, retry=carillon.Retry(max_attempts=1, max_lost=1))
     def frozen():
-        began = time.monotonic()
         current().run("first", int)
-        eventually(lambda: job.state() == "dead" if is_lost else len(proxy.bodies("Heartbeat")) > 3)
-        eventually(lambda: time.monotonic() - began > 1)  # The worker counts the lease from its arrival, which can be late.
-        thawed.set()
+        if is_lost:
+            lease_proxy.lose_leases(2)
+        time.sleep(2)  # The worker measures the lease in real time. A slow machine only makes this longer.
+        lease_proxy.pass_all()
         try:
             current().run("second", ran.append, "second")
         finally:
             ended.set()
 
-    job = frozen.enqueue()
+    lease_proxy.enqueue(frozen.job())
     work(app)
     assert ended.wait(HANG) and ran == ([] if is_lost else ["second"])
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pool_tasks
 import pytest
-from support import HANG, Reply, eventually, has_exited, lease_process_of, logs_of, outcomes_of
+from support import HANG, eventually, has_exited, lease_process_of, logs_of, outcomes_of
 
 import carillon
 from carillon._resources import usable_cores
@@ -30,10 +30,13 @@ def start_pool(python, tmp_path, queue, cleanup):
 
 
 @pytest.fixture
-def work_behind_proxy(work, proxy, tmp_path, monkeypatch, queue):
+def work_behind(work, tmp_path, monkeypatch, queue):
+    def start(proxy, **options):
+        monkeypatch.setattr(pool_tasks.app, "client", carillon.Client(proxy.address))
+        return work(pool_tasks.app, queues=queue, processes=1, **options)
+
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(pool_tasks.app, "client", carillon.Client(proxy.address))
-    return lambda **options: work(pool_tasks.app, queues=queue, processes=1, **options)
+    return start
 
 
 @pytest.fixture
@@ -81,12 +84,13 @@ def test_cancellation_ends_tasks_with_their_subprocesses(app, start_pool, pids, 
     assert (tmp_path / "cancelled").exists()
 
 
-def test_a_lost_lease_kills_the_task(app, proxy, work_behind_proxy, pids):
-    job = app.job("hang", lease=1, retry=ONE_ATTEMPT).enqueue()
-    proxy.intercept = lambda call: Reply(503) if call.method == "Heartbeat" else call.forward()
-    work_behind_proxy()
-    eventually(lambda: pids("hangs") and job.state() == "dead")
-    proxy.intercept = lambda call: call.forward()
+def test_a_lost_lease_kills_the_task(make_app, lease_proxy, work_behind, pids):
+    job = lease_proxy.enqueue(make_app(lease_proxy.address).job("hang", lease=3, retry=ONE_ATTEMPT))
+    work_behind(lease_proxy)
+    pids("hangs")
+    lease_proxy.lose_leases(3)
+    assert job.state() == "dead"
+    lease_proxy.pass_all()
     eventually(lambda: all(map(has_exited, pids("hangs"))))
 
 
@@ -122,7 +126,7 @@ def test_an_app_may_patch_the_standard_library_with_gevent(app, start_pool, tmp_
     assert app.job("delegate").enqueue().result(HANG) == ["delegate", 3]
 
 
-def test_prefetched_jobs_do_not_stay_behind_a_slow_task(app, proxy, work_behind_proxy, pids, tmp_path):
+def test_prefetched_jobs_do_not_stay_behind_a_slow_task(app, proxy, work_behind, pids, tmp_path):
     claims, behind = [], []
 
     def make_one_slow(call):
@@ -136,7 +140,7 @@ def test_prefetched_jobs_do_not_stay_behind_a_slow_task(app, proxy, work_behind_
 
     app.enqueue_many([app.job("wait_if_marked", retry=TWO_ATTEMPTS)] * 100)
     proxy.intercept = make_one_slow
-    work_behind_proxy(max_prefetch=3)
+    work_behind(proxy, max_prefetch=3)
     pids("waits for end")
     eventually(lambda: {job.state() for job in behind} == {"ready"})
     (tmp_path / "end").touch()
@@ -146,7 +150,7 @@ def test_prefetched_jobs_do_not_stay_behind_a_slow_task(app, proxy, work_behind_
 
 
 @pytest.mark.parametrize("last", [{"retry": ONE_ATTEMPT}, {"at_most_once": True}, {"retry": carillon.Retry(max_lost=1)}])
-def test_last_attempts_are_not_prefetched(app, proxy, work_behind_proxy, last):
+def test_last_attempts_are_not_prefetched(app, proxy, work_behind, last):
     last_ids = {job.id for job in app.enqueue_many([app.job("pid", priority=0, **last)] * 60)}
     jobs = [*app.enqueue_many([app.job("pid", priority=9)] * 60), *map(app.client.handle, last_ids)]
     sizes = []
@@ -158,7 +162,7 @@ def test_last_attempts_are_not_prefetched(app, proxy, work_behind_proxy, last):
         return reply
 
     proxy.intercept = note_sizes
-    work_behind_proxy()
+    work_behind(proxy)
     for job in jobs:
         job.result(HANG)
     assert set(sizes[1:]) == {1}  # The first claim that got one could not know.

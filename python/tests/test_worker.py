@@ -8,7 +8,7 @@ import threading
 import time
 
 import pytest
-from support import HANG, Reply, eventually, execution_of, free_port, jobs_in, logs_of, outcomes_of
+from support import HANG, eventually, execution_of, free_port, jobs_in, logs_of, outcomes_of
 
 import carillon
 
@@ -378,22 +378,24 @@ def test_an_oversized_result_is_truncated_and_still_succeeds(make_app, proxy, wo
         task.enqueue(10_000).result(HANG)
 
 
-def test_a_task_learns_that_its_lease_is_lost(make_app, proxy, work):
-    app, retried, reasons = make_app(proxy.address), threading.Event(), []
+def test_a_task_learns_that_its_lease_is_lost(make_app, lease_proxy, work):
+    app, reasons = make_app(lease_proxy.address), []
 
     @app.task(lease=3, retry=carillon.Retry(first_delay=0.01))
     def task() -> int:
         execution = carillon.current()
         if execution.attempt == 1:
+            lease_proxy.lose_leases(3)
+            lease_proxy.pass_all()
             execution.cancelled.wait(HANG)
             reasons.append(execution.reason)
-        retried.set()
         return execution.attempt
 
-    proxy.intercept = lambda call: Reply(503) if call.method == "Heartbeat" and not retried.is_set() else call.forward()
     work(app)
-    assert task.enqueue().result(HANG) > 1
+    job = lease_proxy.enqueue(task.job())
     assert eventually(lambda: reasons) == ["lease_lost"]
+    lease_proxy.advance(1)
+    assert job.result(HANG) == 2
 
 
 def test_an_embedded_worker_uses_the_callers_loop_and_stops_when_cancelled(app):

@@ -207,9 +207,9 @@ export class Beats {
     }
     this.#arm();
     if (before === 0 && this.#silent.size > 0) {
-      logger.warn("heartbeat failed, trying until one is answered", { executions: silent.length, error });
+      logger.warn("heartbeat failed, retrying until the server responds", { executions: silent.length, error });
     } else if (before > 0 && this.#silent.size === 0) {
-      logger.info("heartbeats are answered again");
+      logger.info("heartbeats are succeeding again");
     }
   }
 

@@ -152,8 +152,11 @@ export class Claims {
     if (isFailover) {
       return;
     }
-    if (this.#failure === undefined || (error instanceof ServerTooOld && !(this.#failure instanceof ServerTooOld))) {
-      this.#worker.config.logger.warn("claim failed, trying until one is answered", { error });
+    const { logger } = this.#worker.config;
+    if (error instanceof ServerTooOld && !(this.#failure instanceof ServerTooOld)) {
+      logger.warn("claim failed, retrying until the server is upgraded", { error: error.message });
+    } else if (this.#failure === undefined) {
+      logger.warn("claim failed, retrying until the server responds", { error });
     }
     this.#failure = error;
   };
@@ -161,7 +164,7 @@ export class Claims {
   #sayAnswered(): void {
     if (this.#failure !== undefined) {
       this.#failure = undefined;
-      this.#worker.config.logger.info("claims are answered again");
+      this.#worker.config.logger.info("claims are succeeding again");
     }
   }
 

@@ -152,7 +152,7 @@ func TestRESTRefusals(t *testing.T) {
 		{"no content type", "POST", "/v1/jobs", "{}", "Content-Type: ", 415, nil},
 		{"other charset", "POST", "/v1/jobs", "{}", "Content-Type: application/json; charset=latin1", 415, nil},
 		{"compressed", "POST", "/v1/jobs", "{}", "Content-Encoding: gzip", 415, nil},
-		{"no JSON", "POST", "/v1/jobs", "hello", "", 400, []string{"cannot be read"}},
+		{"no JSON", "POST", "/v1/jobs", "hello", "", 400, []string{"the request body cannot be read"}},
 		{"two documents", "POST", "/v1/jobs", `{} {}`, "", 400, []string{"cannot be read"}},
 		{"unknown field", "POST", "/v1/jobs", job(`"colour":"red"`), "", 400, []string{`"field":"job.colour"`, "unknown field; valid fields: id, tenant, queue"}},
 		{"unknown nested field", "POST", "/v1/jobs", job(`"retry":{"often":true}`), "", 400, []string{"often"}},

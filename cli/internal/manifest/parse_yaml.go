@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v4"
 
@@ -56,6 +57,10 @@ func yamlError(src *source, err error) error {
 	var failed *yaml.LoadError
 	if !errors.As(err, &failed) {
 		return &syntaxError{text: err.Error()}
+	}
+	if at := bytes.IndexRune(src.window, utf8.RuneError); at >= 0 && strings.Contains(failed.Message, "UTF-8") { // It has no line.
+		src.consume(src.offset + int64(at))
+		return &syntaxError{line: src.line, text: "is not valid UTF-8; save the file as UTF-8"}
 	}
 	e := &syntaxError{line: failed.Mark.Line, text: "is not valid YAML: " + failed.Message}
 	if src.consumeLines(e.line); src.line != e.line {

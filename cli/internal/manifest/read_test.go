@@ -72,6 +72,12 @@ func TestJSONIsText(t *testing.T) {
 	}
 }
 
+func TestYAMLInAnotherEncodingIsRefusedWithItsLine(t *testing.T) {
+	if got := show(t, Stdin, "id: n\nlabels:\n  a: Gr\xfc\xdfe\n", false); !strings.Contains(got, "-:3: is not valid UTF-8") {
+		t.Errorf("it says %q", got)
+	}
+}
+
 // Half of a surrogate pair is no character, so that it is refused where it stands, in JSON and in YAML; whole pairs are text.
 func TestSurrogates(t *testing.T) {
 	const rest = `"schedule": {"every": {"interval": "90s"}}}`

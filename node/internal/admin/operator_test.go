@@ -3,6 +3,7 @@ package admin
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/control"
@@ -111,6 +112,13 @@ func TestWhereLeadershipsGo(t *testing.T) {
 	delete(o.view.Leaders, shard.ID)
 	if m := o.plan(shard, "", "s2"); m.reason != "the shard currently has no leader" {
 		t.Errorf("%+v", m)
+	}
+}
+
+func TestAnUnknownNodeIsNamedInTheError(t *testing.T) {
+	_, err := (&operation{}).find("node", "nope")
+	if err == nil || !strings.Contains(err.Error(), `there is no node or store "nope"`) {
+		t.Errorf("the error is %v", err)
 	}
 }
 

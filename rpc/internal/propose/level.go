@@ -111,8 +111,8 @@ func (g *LevelGate) RequireOptions(ctx context.Context, t *storagev1.Template, n
 	return nil
 }
 
-// RequireFilter is RequireLevel for the filter of a task. A shard at a lower level ignores these fields, and would affect executions that do
-// not match. A leader of version 0.5.0 serves such a shard until its own upgrade is complete.
+// RequireFilter is RequireLevel for the filter of a task. A shard at a lower level ignores these fields, and would affect executions that
+// do not match. A leader of version 0.5.0 serves such a shard until its own upgrade is complete.
 func (g *LevelGate) RequireFilter(ctx context.Context, f *storagev1.Filter) error {
 	if f.Selection == nil && f.SequenceKey == "" && f.DeadGroup == "" {
 		return nil

@@ -42,6 +42,11 @@ func (c BinaryCodec) Unmarshal(data []byte, message any) error {
 	return c.Proto.Unmarshal(data, message)
 }
 
+var byteOrderMark = []byte("\uFEFF")
+
+// wholeBody is the subject of an error that concerns no field.
+const wholeBody = "the request body"
+
 // jsonCodec is Connect's "json" codec. It rejects unknown fields, so that a misspelled field is not mistaken for an unset
 // one.
 type jsonCodec struct{ *connectproto.JSONCodec }
@@ -62,10 +67,10 @@ func (jsonCodec) Unmarshal(data []byte, message any) error {
 	if len(data) == 0 {
 		return errors.New("an empty body is not a JSON object; send {}")
 	}
-	data = repairReport(data)
+	data = repairReport(bytes.TrimPrefix(data, byteOrderMark))
 	if field, text := decodeJSON(data, m); text != "" {
 		// Connect puts no details into this error: the text has to name the field.
-		return errors.New(strings.TrimSpace(field + " " + text))
+		return errors.New(cmp.Or(field, wholeBody) + " " + text)
 	}
 	if err := userinput.CheckBase64(data, m.ProtoReflect().Descriptor()); err != nil {
 		return err
@@ -75,7 +80,7 @@ func (jsonCodec) Unmarshal(data []byte, message any) error {
 
 // decodeREST is decodeJSON for a REST body, which may also use the forms of package userinput and begin with a byte order mark.
 func decodeREST(data []byte, m proto.Message) (field, text string) {
-	data = bytes.TrimPrefix(data, []byte("\uFEFF"))
+	data = bytes.TrimPrefix(data, byteOrderMark)
 	if err := boundObjects(data); err != nil {
 		return "", err.Error()
 	}

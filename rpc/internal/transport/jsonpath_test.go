@@ -74,3 +74,13 @@ func TestUnreadableJSONNamesTheField(t *testing.T) {
 		t.Errorf("the path of a deeply nested error has %d characters", len(field))
 	}
 }
+
+func TestConnectJSONMayBeginWithAByteOrderMarkAndItsErrorsHaveASubject(t *testing.T) {
+	var req carillonv1.GetJobRequest
+	if err := (jsonCodec{}).Unmarshal([]byte("\uFEFF"+`{"id": "a"}`), &req); err != nil || req.Id != "a" {
+		t.Errorf("the id is %q: %v", req.Id, err)
+	}
+	if err := (jsonCodec{}).Unmarshal([]byte("nonsense"), &req); err == nil || !strings.HasPrefix(err.Error(), "the request body cannot") {
+		t.Errorf("the error is %v", err)
+	}
+}

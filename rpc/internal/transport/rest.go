@@ -176,7 +176,9 @@ func (rt *route) decode(w http.ResponseWriter, r *http.Request, values []string,
 			into = m.Mutable(rt.body).Message().Interface()
 		}
 		if field, text := decodeREST(repairReport(body), into); text != "" {
-			if rt.body != nil && field != "" {
+			if field == "" {
+				text = wholeBody + " " + text
+			} else if rt.body != nil {
 				field = string(rt.body.Name()) + "." + field
 			}
 			return http.StatusBadRequest, apierror.InvalidField(field, "%s", text)

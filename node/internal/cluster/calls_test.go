@@ -84,7 +84,9 @@ func withPair(t *testing.T, test func(*testing.T, *pair)) {
 				time.Sleep(time.Millisecond)
 				near, far := net.Pipe()
 				p.conns <- far
-				running.Go(func() { callServer{service, slog.New(slog.DiscardHandler)}.Serve(stopping, far, func() bool { return false }) })
+				running.Go(func() {
+					callServer{service, slog.New(slog.DiscardHandler)}.Serve(stopping, far, func() bool { return false })
+				})
 				return near, nil
 			})
 		})

@@ -154,7 +154,7 @@ export class Claims {
     }
     const { logger } = this.#worker.config;
     if (error instanceof ServerTooOld && !(this.#failure instanceof ServerTooOld)) {
-      logger.warn("claim failed, retrying until the server is upgraded", { error: error.message });
+      logger.warn("claim failed, retrying until the server is upgraded", { error });
     } else if (this.#failure === undefined) {
       logger.warn("claim failed, retrying until the server responds", { error });
     }

@@ -58,7 +58,7 @@ func yamlError(src *source, err error) error {
 	if !errors.As(err, &failed) {
 		return &syntaxError{text: err.Error()}
 	}
-	if at := bytes.IndexRune(src.window, utf8.RuneError); at >= 0 && strings.Contains(failed.Message, "UTF-8") { // It has no line.
+	if at := bytes.IndexRune(src.window, utf8.RuneError); at >= 0 && strings.Contains(failed.Message, "UTF-8") { // This error has no line.
 		src.consume(src.offset + int64(at))
 		return &syntaxError{line: src.line, text: "is not valid UTF-8; save the file as UTF-8"}
 	}

@@ -25,7 +25,7 @@ type callServer struct {
 }
 
 // Serve responds to the calls on conn until it ends, and waits for their handlers. When stopping ends, it asks the caller to use HTTP.
-// It ends the connection if isRefused, which it asks for each frame, returns true.
+// It calls isRefused for each frame, and ends the connection if that returns true.
 func (s callServer) Serve(stopping context.Context, conn net.Conn, isRefused func() bool) {
 	var handlers sync.WaitGroup
 	defer handlers.Wait()

@@ -18,7 +18,10 @@ GO_TEST     = CARILLON_TEST_BINARY='$(TEST_BINARY)' $(FAST_GO) test -exec 'env -
 export CGO_ENABLED = 0
 WITH_CGO = CGO_ENABLED=1
 # By default, a race build sleeps for a second before it exits.
-RACE_TEST = $(WITH_CGO) GORACE=atexit_sleep_ms=0 $(GO_TEST) -race
+RACE_TEST = $(WITH_CGO) GORACE=atexit_sleep_ms=0 $(GO_TEST) -race $(FAST_HANDSHAKES)
+# The detector makes the arithmetic of a TLS handshake ten times slower. On a busy machine, nodes then miss the deadline for
+# connecting to each other, and their retries use up the CPU. Only these parts of the standard library are left uninstrumented.
+FAST_HANDSHAKES = $(patsubst %,-gcflags=crypto/internal/fips140/%=-race=false,edwards25519/... mlkem)
 
 PACKAGES = $(patsubst github.com/carillon-scheduler/carillon%,.%,$(shell $(GO) list ./...))
 # The tests of these packages only compute, and have no timeouts in real time.
@@ -131,13 +134,15 @@ test-kubernetes: test-binary $(RELEASE_BINARY) ## Try the Helm chart against a K
 .PHONY: test-race-libraries test-race-commands
 test-race: test-race-libraries test-race-commands ## Run the tests of concurrent packages under the race detector (needs a C compiler)
 
+# The tests of ./node run clusters of up to four nodes in one process and in real time, so no other package runs beside them.
 test-race-libraries: test-binary
-	$(RACE_TEST) -p 3 $(call concurrent,backup client console control cron internal node notify rpc shard store)
+	$(RACE_TEST) -p 2 $(filter-out ./node,$(call concurrent,backup client console control cron internal node notify rpc shard store))
+	$(RACE_TEST) ./node
 	$(RACE_TEST) -run Concurrent ./cron
 	$(WITH_CGO) $(GO_TEST) -short $(ALSO_WITHOUT_RACE)
 
 test-race-commands: test-binary
-	$(RACE_TEST) -p 3 $(call concurrent,cli/internal)
+	$(RACE_TEST) -p 2 $(call concurrent,cli/internal)
 
 integration: test-binary ## Run the integration tests, the simulation and the compatibility tests
 	$(GO_TEST) ./integration/...

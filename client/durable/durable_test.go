@@ -311,7 +311,7 @@ func TestAnUndecodableValueIsRetriedAndCanBeForgotten(t *testing.T) {
 }
 
 func TestLimitsAndMisuseMakeADeadLetterThatNamesTheCause(t *testing.T) {
-	f := start(t)
+	f := startAlone(t, client.Job{}) // the SDK resumes thousands of goroutines one by one, and waits for an idle process after each
 	fill := func(ctx context.Context, entries, size int) {
 		var steps sync.WaitGroup
 		for i := range entries {

@@ -158,7 +158,7 @@ func (tr *trial) function(s statement) func(context.Context) (int32, error) {
 		}
 		tr.mu.Unlock()
 		for range 2 * s.size {
-			tr.f.Now()
+			_, _ = tr.f.Client().WhoAmI(context.WithoutCancel(ctx))
 		}
 		if tr.reachPoint() && ctx.Err() == nil {
 			tr.hasCrashed.Store(true)

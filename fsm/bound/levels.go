@@ -22,6 +22,12 @@ const BaseLevel = 5
 // SafeDefaultsLevel is the level from which the defaults of version 0.6.0 apply to new jobs, executions and requests.
 const SafeDefaultsLevel = 6
 
+// PrefetchLevel is the level from which a claim can prefetch. A worker must start such an execution within MaxPrefetchWaitMS.
+const (
+	PrefetchLevel     = 6
+	MaxPrefetchWaitMS = 1000
+)
+
 // RecoveryLevel is the level from which:
 //
 //   - a release from quarantine leaves retries that are not due yet pending;

@@ -78,6 +78,15 @@ func (lim *Limiter) Applies(e *storagev1.Execution) bool {
 	return lim.any && (lim.limitsOf(queueOf(e)) != nil || lim.limitsOf(tenantOf(e)) != nil)
 }
 
+// LimitsRateOf reports whether starting e counts towards a rate limit.
+func (lim *Limiter) LimitsRateOf(e *storagev1.Execution) bool {
+	if !lim.any {
+		return false
+	}
+	queue := lim.limitsOf(queueOf(e))
+	return queue.GetRate() != nil || queue.GetKeyRate() != nil && e.Template.GetFairnessKey() != "" || lim.limitsOf(tenantOf(e)) != nil
+}
+
 // CountLease counts a lease that began or ended.
 func (lim *Limiter) CountLease(e *storagev1.Execution, by int) {
 	if r := lim.leaseCounts; r != nil {

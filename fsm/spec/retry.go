@@ -95,7 +95,7 @@ func DurationText(ms int64) (text string) {
 // their lease. Any other outcome shows that the worker survived, and resets the count.
 func ConsecutiveLostLeases(e *storagev1.Execution) (n uint32) {
 	for i := len(e.Attempts) - 1; i >= 0; i-- {
-		if at := e.Attempts[i]; at.Outcome != storagev1.Outcome_OUTCOME_LOST || at.Number <= e.BudgetBase {
+		if at := e.Attempts[i]; at.Outcome != storagev1.Outcome_OUTCOME_LOST || at.Prefetched || at.Number <= e.BudgetBase {
 			break
 		}
 		n++

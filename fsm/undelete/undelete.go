@@ -115,7 +115,7 @@ func finishedPrefixes(f *search.Finder, s *storagev1.SavedJob) [][]byte {
 }
 
 func clearLease(e *storagev1.Execution) {
-	e.Fencing, e.Worker, e.ClaimId, e.CancelRequested, e.WorkerEnforcesTimeout = 0, "", "", false, false
+	e.Fencing, e.Worker, e.ClaimId, e.CancelRequested, e.WorkerEnforcesTimeout, e.Prefetched = 0, "", "", false, false, false
 	e.LeasedMs, e.LeaseLengthMs, e.DeadlineMs, e.AttemptDeadlineMs, e.GraceStartMs = 0, 0, 0, 0, 0
 }
 

@@ -17,6 +17,8 @@ func validate(r *backend.PollRequest) error {
 		return fmt.Errorf("%w: no claim id", ErrInvalidPoll)
 	case r.Max < 1 || r.Max > MaxLeasesPerPoll:
 		return fmt.Errorf("%w: max %d is not from 1 to %d", ErrInvalidPoll, r.Max, MaxLeasesPerPoll)
+	case r.Prefetch < 0 || r.Prefetch > r.Max:
+		return fmt.Errorf("%w: prefetch %d is not from 0 to %d", ErrInvalidPoll, r.Prefetch, r.Max)
 	case r.MaxBytes < 0:
 		return fmt.Errorf("%w: negative byte limit", ErrInvalidPoll)
 	case r.LeaseMS < 0:

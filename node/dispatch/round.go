@@ -35,15 +35,17 @@ type claim struct {
 	poll *polls.Poll
 	// picks and bytes are what is reserved in the poll.
 	picks, bytes int
+	// prefetches means that the picks are beyond the worker's free slots.
+	prefetches bool
 }
 
-// claim returns the poll's claim in the round, creating it if necessary. A poll's picks are consecutive, so only the
-// last claim can be the poll's.
+// claim returns the poll's claim in the round, creating it if necessary. A poll's picks for free slots are consecutive, and so are its
+// others, so only the last claim can be the right one.
 func (r *round) claim(p *polls.Poll) *claim {
-	if n := len(r.claims); n > 0 && r.claims[n-1].poll == p {
+	if n := len(r.claims); n > 0 && r.claims[n-1].poll == p && r.claims[n-1].prefetches == p.IsPrefetching() {
 		return r.claims[n-1]
 	}
-	c := &claim{poll: p}
+	c := &claim{poll: p, prefetches: p.IsPrefetching()}
 	r.claims = append(r.claims, c)
 	return c
 }
@@ -59,7 +61,7 @@ func (d *Dispatcher) proposals(r *round) (list []sharding.Command) {
 	}
 	for _, c := range r.claims {
 		cmd, req := c.Command(), &c.poll.Request
-		cmd.ClaimId, cmd.Worker, cmd.LeaseMs = req.ClaimID, req.Worker, req.LeaseMS
+		cmd.ClaimId, cmd.Worker, cmd.LeaseMs, cmd.Prefetch = req.ClaimID, req.Worker, req.LeaseMS, c.prefetches
 		add(&storagev1.Command{Claim: cmd}, func(result result.Result, err error) { d.claimDone(r, c, result, err) })
 	}
 	if r.advance != nil {
@@ -111,6 +113,7 @@ func (d *Dispatcher) claimDone(r *round, c *claim, result result.Result, err err
 		sh.ambiguous = true
 		d.polls.CloseAmbiguous(c.poll, now)
 	}
+	d.polls.ObservePrefetch(c.poll, &result, now)
 	granted := d.polls.ReleaseExcess(c.poll, c.InFairOrder(result.Leases))
 	d.polls.NoteDelay(granted, d.cfg.CongestedLeases, r.began, now)
 	d.polls.Credit(c.poll, c.picks, c.bytes, granted, now)

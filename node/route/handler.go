@@ -254,7 +254,7 @@ func (s *server) Poll(ctx context.Context, req *clusterv1.PollRequest) (*cluster
 	leases, err := local.Poll(ctx, backend.PollRequest{
 		ClaimID: req.ClaimId, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights,
 		Max: int(min(req.Max, dispatch.MaxLeasesPerPoll+1)), LeaseMS: req.LeaseMs, Wait: time.Duration(req.WaitMs) * time.Millisecond,
-		MaxBytes: int(min(req.MaxBytes, maxResponseBytes)), Continued: req.Continued, CanWait: req.CanWait,
+		MaxBytes: int(min(req.MaxBytes, maxResponseBytes)), Continued: req.Continued, CanWait: req.CanWait, Prefetch: int(req.Prefetch),
 	})
 	inDoubt := errors.Is(err, dispatch.ErrInDoubt)
 	if err != nil && !inDoubt {

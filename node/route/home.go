@@ -41,7 +41,7 @@ func (it *itinerary) positionOf(leaders []string, store string) int {
 // fillFromHome is fill as a part of the worker's stay.
 func (f *pollCall) fillFromHome() error {
 	p, it := f.p, &f.itinerary
-	it.claim = homeClaim{Worker: homeWorkerOf(f.req.Worker, f.req.Queues), Max: f.req.Max}
+	it.claim = homeClaim{Worker: homeWorkerOf(f.req.Worker, f.req.Queues), Max: f.req.Slots()}
 	it.start = p.homes.Begin(it.claim, max(1, len(p.cfg.Leaders())), p.env.Now())
 	err := f.fill()
 	p.homes.End(it.claim, it.start, it.grant, p.env.Now())
@@ -54,9 +54,11 @@ func (f *pollCall) fillFromHome() error {
 	return err
 }
 
-// noteGrant records the first leader that grants leases to the call.
-func (f *pollCall) noteGrant(store string, leases int) {
-	if it := &f.itinerary; leases > 0 && it.grant.Leases == 0 {
+// noteGrant records the first leader that grants leases to the call. A leader that has work but declines to let it be prefetched counts
+// too. If the worker went on to prefetch from the others, it would never have a free slot for that work.
+func (f *pollCall) noteGrant(store string, leases int, hasWork bool) {
+	f.isDeclined = leases == 0 && hasWork && f.req.Slots() == 0
+	if it := &f.itinerary; (leases > 0 || f.isDeclined) && it.grant.Store == "" {
 		it.grant = homeGrant{Store: store, At: it.positionOf(f.p.cfg.Leaders(), store), Leases: leases}
 	}
 }
@@ -101,7 +103,7 @@ func (p *Poller) pollContext(caller context.Context, wait time.Duration) (contex
 // adopt makes this node the home of a worker whose forwarded poll has got leases here.
 func (p *Poller) adopt(req *clusterv1.PollRequest, leases int) {
 	if leases > 0 && !req.Continued {
-		claim := homeClaim{Worker: homeWorkerOf(req.Worker, req.Queues), Max: int(req.Max)}
+		claim := homeClaim{Worker: homeWorkerOf(req.Worker, req.Queues), Max: int(req.Max - req.Prefetch)}
 		p.homes.Adopt(claim, homeGrant{Store: p.self, At: int(req.Position), Leases: leases}, p.env.Now())
 	}
 }

@@ -90,7 +90,7 @@ type homeTable struct {
 // homeClaim is one claim of a worker.
 type homeClaim struct {
 	Worker homeWorker
-	// Max is the number of executions that it requests.
+	// Max is the number of executions that it requests for free slots. It may prefetch more.
 	Max int
 }
 
@@ -128,10 +128,11 @@ func (t *homeTable) End(c homeClaim, start homeStart, g homeGrant, now time.Time
 	defer t.mu.Unlock()
 	switch s := t.stayOf(c.Worker, now); {
 	case s.at != start.At: // a concurrent claim has moved the worker on
-	case g.Leases > 0 && g.At != s.at:
+	case g.Store != "" && g.At != s.at:
 		*s = newStay(c, g, now)
 	default:
-		s.store, s.isDrained = g.Store, g.Leases < c.Max
+		s.store, s.isDrained = g.Store, g.Store == "" || g.Leases < c.Max
+		s.executions += max(0, g.Leases-c.Max)
 	}
 }
 
@@ -144,7 +145,7 @@ func (t *homeTable) Adopt(c homeClaim, g homeGrant, now time.Time) {
 }
 
 func newStay(c homeClaim, g homeGrant, now time.Time) stay {
-	return stay{at: g.At, since: now, claims: 1, executions: c.Max, isDrained: g.Leases < c.Max, store: g.Store}
+	return stay{at: g.At, since: now, claims: 1, executions: max(c.Max, g.Leases), isDrained: g.Leases < c.Max, store: g.Store}
 }
 
 // stayOf returns a worker's stay, and begins one for an unknown worker. The caller must hold t.mu.

@@ -202,16 +202,21 @@ type pollCall struct {
 	asked []string
 	// ambiguous, if not nil, is the reason why a leader may have granted leases that are not in got.
 	ambiguous error
+	// isDeclined means that a leader has work, but only for a free slot.
+	isDeclined bool
 }
 
-// lacks returns how many more leases the call may take.
+// lacks returns how many more leases the call may take. It prefetches only from the first leader that grants any.
 func (f *pollCall) lacks() int {
-	if f.ambiguous != nil || f.req.MaxBytes > 0 && f.gotBytes() >= f.req.MaxBytes {
+	if f.ambiguous != nil || f.isDeclined || f.req.MaxBytes > 0 && f.gotBytes() >= f.req.MaxBytes {
 		return 0
 	}
+	if len(f.got) == 0 {
+		return f.req.Max
+	}
 	// Leases should not wait for another leader's commit for the sake of a few more, if the worker is about to claim again anyway.
-	rest := f.req.Max - len(f.got)
-	if len(f.got) > 0 && rest < f.p.cfg.MinShare && (f.req.Wait > 0 || f.req.InExchange) {
+	rest := max(0, f.req.Slots()-len(f.got))
+	if rest < f.p.cfg.MinShare && (f.req.Wait > 0 || f.req.InExchange) {
 		return 0
 	}
 	return rest
@@ -228,6 +233,9 @@ func (f *pollCall) gotBytes() (n int) {
 func (f *pollCall) remainder(lacks int) backend.PollRequest {
 	req := *f.req
 	req.Max, req.Wait, req.Continued, req.CanWait = lacks, 0, f.isContinued(), f.req.Wait > 0
+	if req.Continued {
+		req.Prefetch = 0
+	}
 	if f.req.MaxBytes > 0 {
 		req.MaxBytes = f.req.MaxBytes - f.gotBytes()
 	}
@@ -237,8 +245,8 @@ func (f *pollCall) remainder(lacks int) backend.PollRequest {
 // isContinued reports whether the claim already has leases from some leader.
 func (f *pollCall) isContinued() bool { return len(f.got) > 0 || f.isShare }
 
-// done reports whether the call has leases to return or an ambiguous outcome to resolve.
-func (f *pollCall) done() bool { return len(f.got) > 0 || f.ambiguous != nil }
+// done reports whether the call has leases to return or an ambiguous outcome to resolve, or was declined.
+func (f *pollCall) done() bool { return len(f.got) > 0 || f.ambiguous != nil || f.isDeclined }
 
 // alone reports whether no other store is known to lead a shard, and none is suspected, which could bring an election. It is
 // always true on a single node.
@@ -343,14 +351,14 @@ func (f *pollCall) askRemote(store string, wait time.Duration) error {
 		}
 		return nil
 	}
-	if len(res.Executions) > 0 {
+	if len(res.Executions) > 0 || req.Slots() == 0 {
 		// A leader whose clock is not trusted has work but grants none, and must not be polled again at once.
 		f.p.hints.mark(store, res.More)
 	}
 	if res.InDoubt {
 		f.ambiguous = errInDoubt
 	}
-	f.noteGrant(store, len(res.Executions))
+	f.noteGrant(store, len(res.Executions), len(res.More) > 0)
 	f.collect(res.Executions)
 	return nil
 }
@@ -377,7 +385,7 @@ func (f *pollCall) askLocal(lacks int, wait time.Duration, hurry <-chan struct{}
 	if errors.Is(err, dispatch.ErrClaimInUse) && f.isContinued() {
 		return nil // Another call of the claim is waiting here, and this one already has leases to return.
 	}
-	f.noteGrant(f.p.self, len(leases))
+	f.noteGrant(f.p.self, len(leases), len(leases) == 0 && req.Slots() == 0 && len(f.p.local.Offers(req.Queues)) > 0)
 	f.collect(leases)
 	if errors.Is(err, dispatch.ErrInDoubt) {
 		f.ambiguous = errInDoubt
@@ -482,7 +490,7 @@ func (p *Poller) askPeer(ctx context.Context, store string, req backend.PollRequ
 	msg := &clusterv1.PollRequest{
 		Store: store, From: p.self, ClaimId: req.ClaimID, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights, Max: uint32(req.Max),
 		MaxBytes: uint32(req.MaxBytes), Continued: req.Continued, CanWait: req.CanWait, LeaseMs: req.LeaseMS,
-		WaitMs: req.Wait.Milliseconds(), Position: uint32(position),
+		WaitMs: req.Wait.Milliseconds(), Position: uint32(position), Prefetch: uint32(req.Prefetch),
 	}
 	res, err := call(ctx, peer, peer.client.Poll, msg)
 	switch {

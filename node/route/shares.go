@@ -15,7 +15,7 @@ func (f *pollCall) shouldShare(n int) bool {
 // askTogether polls the stores concurrently, each for an equal share of the leases and bytes that the call lacks.
 func (f *pollCall) askTogether(stores []string) error {
 	req := *f.req
-	req.Max = f.lacks() / len(stores)
+	req.Max, req.Prefetch = f.lacks()/len(stores), 0
 	if req.MaxBytes > 0 {
 		req.MaxBytes = (req.MaxBytes - f.gotBytes()) / len(stores)
 	}

@@ -62,6 +62,8 @@ type PollRequest struct {
 	Weights map[string]uint32
 	// Max is 1 to dispatch.MaxLeasesPerPoll.
 	Max int
+	// Prefetch is how many of Max the worker has no free slot for. It requires a non-blocking poll.
+	Prefetch int
 	// MaxBytes limits the sum of fsm.LeaseBytes over the leases, or is 0 for no limit. The first lease may exceed it unless
 	// Continued is set.
 	MaxBytes int
@@ -101,3 +103,6 @@ type TaskProgress struct {
 	// Notes has the warnings of a requeue.
 	Notes *storagev1.RequeueNotes
 }
+
+// Slots returns the part of Max that the worker can start at once.
+func (r *PollRequest) Slots() int { return r.Max - r.Prefetch }

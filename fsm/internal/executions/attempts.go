@@ -160,12 +160,16 @@ func (tr *Tracker) FireLeaseEnd(t *txn.DueTimer, d *Matcher) {
 	}
 }
 
-// lose ends an expired lease. The attempt counts, and the next one is ready
+// lose ends an expired lease. The attempt counts unless it was prefetched, and the next one is ready
 // immediately, except as spec.LastChanceDelay describes.
 func (tr *Tracker) lose(e *storagev1.Execution, d *Matcher) {
 	tr.Tx.Meta.LostTotal++
 	tr.Events.Emit(storagev1.EventType_EVENT_TYPE_LOST, e)
 	at := tr.endAttempt(e, storagev1.Outcome_OUTCOME_LOST, "", 0)
+	if e.Prefetched { // this uses an attempt number, because the work may have started
+		at.Prefetched, e.BudgetStartedMs = true, 0
+		e.BudgetBase++
+	}
 	cancelled, delay := e.CancelRequested, spec.LastChanceDelay(e)
 	tr.Executions.DropLease(e)
 	switch {
@@ -274,13 +278,13 @@ func (tr *Tracker) renewedDeadline(e *storagev1.Execution) int64 {
 }
 
 // attemptEnd returns when e's attempt ends without a report, and whether it has then
-// timed out rather than lost its lease.
+// timed out rather than lost its lease. A prefetched attempt may never have started, so only its worker can say that it has timed out.
 func (tr *Tracker) attemptEnd(e *storagev1.Execution) (atMS int64, timedOut bool) {
 	end := tr.leaseEnd(e)
 	if e.AttemptDeadlineMs == 0 || end < e.AttemptDeadlineMs {
 		return end, false
 	}
-	return tr.timeoutAt(e), true
+	return tr.timeoutAt(e), !e.Prefetched || e.WorkerEnforcesTimeout
 }
 
 // timeOut ends an attempt that has reached its time limit. The retry policy applies as
@@ -323,7 +327,7 @@ func confirmsTimeout(at *storagev1.Attempt, c *storagev1.Completion) bool {
 // timeoutError returns the error of e's attempt, which has timed out, followed by the
 // details in its worker's error, if any.
 func timeoutError(e *storagev1.Execution, reported string) string {
-	limit := cmp.Or(e.Template.GetAttemptTimeoutMs(), max(e.AttemptDeadlineMs-e.LeasedMs, 0))
+	limit := cmp.Or(e.Template.GetAttemptTimeoutMs(), max(e.AttemptDeadlineMs-spec.PrefetchWaitMS(e)-e.LeasedMs, 0))
 	message := fmt.Sprintf("%s after %s", ErrorTimedOut, spec.DurationText(limit))
 	if detail := strings.TrimLeft(strings.TrimPrefix(reported, ErrorTimedOut), ": "); detail != "" {
 		message += ": " + detail

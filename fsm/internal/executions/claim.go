@@ -6,6 +6,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/fsm/rows"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -17,11 +18,18 @@ func (s *Starter) Claim(c *storagev1.Claim, fire func(*txn.DueTimer, *Matcher)) 
 	if len(c.Picks) > bound.MaxBatch {
 		return result.Result{Refusal: result.Invalid("picks", "more than %d", bound.MaxBatch)}
 	}
+	claim := &pollDemand{
+		Demand:     &storagev1.Demand{ClaimId: c.ClaimId, Worker: c.Worker, LeaseMs: c.LeaseMs, Queues: c.Queues},
+		prefetches: c.Prefetch && s.Tx.Meta.Level >= bound.PrefetchLevel,
+	}
 	var m *Matcher
 	var timer txn.DueTimer
 	for i, key := range c.Picks {
+		if claim.isRefused { // the later picks must not overtake that execution
+			break
+		}
 		if len(key) > 0 && key[0] == keys.KindReady {
-			s.claimReady(c, key)
+			s.claimReady(claim, key)
 			continue
 		}
 		if s.Tx.Meta.Level < bound.TimerPickLevel {
@@ -31,7 +39,7 @@ func (s *Starter) Claim(c *storagev1.Claim, fire func(*txn.DueTimer, *Matcher)) 
 			break
 		}
 		if m == nil {
-			m = &Matcher{pick: &pollDemand{Demand: &storagev1.Demand{ClaimId: c.ClaimId, Worker: c.Worker, LeaseMs: c.LeaseMs, Queues: c.Queues}}}
+			m = &Matcher{pick: claim}
 			if s.Tx.Meta.Level >= bound.PickedRunsLevel {
 				m.pickedToMS = latestTimerMS(c.Picks)
 			}
@@ -45,6 +53,7 @@ func (s *Starter) Claim(c *storagev1.Claim, fire func(*txn.DueTimer, *Matcher)) 
 		}
 	}
 	s.Tx.PickedWork += s.Tx.Work
+	res.PrefetchRefused = claim.isRefused
 	return res
 }
 
@@ -58,21 +67,31 @@ func latestTimerMS(picks [][]byte) (ms int64) {
 	return ms
 }
 
-// claimReady leases a ready execution, unless it is gone, paused or over a limit.
-func (s *Starter) claimReady(c *storagev1.Claim, key []byte) {
+// claimReady leases a ready execution, unless it is gone, paused, over a limit or unfit to be prefetched.
+func (s *Starter) claimReady(claim *pollDemand, key []byte) {
 	value, ok := s.Tx.Get(key)
 	if !ok {
 		return
 	}
 	e := rows.DecodeExecution(key, value)
-	if s.Settings.Paused(e) || !s.Permits.Admits(e) {
+	if s.Settings.Paused(e) || !s.Permits.Admits(e) || s.refusesPrefetch(claim, e) {
 		return
 	}
 	s.Executions.DropReady(key, true)
 	if s.mayStart(e) && !s.expireLateRun(e) {
 		s.Permits.Charge(e)
-		s.lease(e, c.ClaimId, c.Worker, c.LeaseMs)
+		s.lease(e, claim)
 	} else { // The dispatcher cannot tell this from a pick that is still ready.
 		s.Tx.Effects.Unready = append(s.Tx.Effects.Unready, key)
 	}
+}
+
+// refusesPrefetch reports whether the claim prefetches although e, or an earlier pick, may not wait in a worker. Under a rate limit, the
+// starts of executions that have waited could bunch up beyond the rate.
+func (s *Starter) refusesPrefetch(claim *pollDemand, e *storagev1.Execution) bool {
+	if claim.prefetches && !claim.isRefused {
+		spec.PrepareRetry(e, s.Settings.Retry(e.Template, s.Tx.Meta.Level))
+		claim.isRefused = !spec.MayPrefetch(e) || s.Permits.LimitsRateOf(e)
+	}
+	return claim.isRefused
 }

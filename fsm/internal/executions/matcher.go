@@ -31,6 +31,8 @@ func (m *Matcher) PickedToMS() (int64, bool) {
 type pollDemand struct {
 	*storagev1.Demand
 	left uint32
+	// prefetches is set if the worker has no free slot, and isRefused once an execution has been unfit to wait for one.
+	prefetches, isRefused bool
 }
 
 func ValidDemand(demand []*storagev1.Demand) *result.Refusal {
@@ -88,6 +90,9 @@ func (m *Matcher) isBacklogged(e *storagev1.Execution) bool {
 func (s *Starter) match(d *Matcher, e *storagev1.Execution) *pollDemand {
 	w := d.first(e.Template.GetQueue())
 	if w == nil || s.Settings.Paused(e) || d.isBacklogged(e) || s.Permits.Applies(e) && (d.pick == nil || !s.Permits.Admits(e)) {
+		return nil
+	}
+	if s.refusesPrefetch(w, e) {
 		return nil
 	}
 	w.left--

@@ -48,7 +48,7 @@ func (s *Starter) Admit(e *storagev1.Execution, d *Matcher) {
 	}
 	if w := s.match(d, e); w != nil {
 		s.Permits.Charge(e)
-		s.lease(e, w.ClaimId, w.Worker, w.LeaseMs)
+		s.lease(e, w)
 		return
 	}
 	s.Executions.armStartDeadline(e)
@@ -169,17 +169,12 @@ func (s *Starter) giveUp(e *storagev1.Execution, at *storagev1.Attempt, message 
 }
 
 // lease grants e to a worker under the next fencing number. The caller has dropped e's old row.
-func (s *Starter) lease(e *storagev1.Execution, claimID, worker string, leaseMS int64) {
-	if leaseMS == 0 {
-		leaseMS = e.Template.GetLeaseMs()
-	}
-	if leaseMS == 0 {
-		leaseMS = bound.DefaultLeaseMS
-	}
+func (s *Starter) lease(e *storagev1.Execution, to *pollDemand) {
+	leaseMS := cmp.Or(to.LeaseMs, e.Template.GetLeaseMs(), bound.DefaultLeaseMS)
 	s.Tx.Meta.Fencing++
 	e.State = storagev1.ExecutionState_EXECUTION_STATE_LEASED
 	e.Attempt++
-	e.Fencing, e.ClaimId, e.Worker = s.Tx.Meta.Fencing, claimID, worker
+	e.Fencing, e.ClaimId, e.Worker, e.Prefetched = s.Tx.Meta.Fencing, to.ClaimId, to.Worker, to.prefetches
 	e.LeasedMs = s.Tx.Meta.ClockMs
 	e.LeaseLengthMs, e.DeadlineMs = leaseMS, s.Tx.Stamp+leaseMS
 	e.CancelRequested = false
@@ -214,7 +209,7 @@ func (s *Starter) startTimeLimits(e *storagev1.Execution) {
 	}
 	t := e.Template
 	if ms := cmp.Or(t.GetAttemptTimeoutMs(), s.Settings.Queues[t.GetQueue()].GetAttemptTimeoutMs()); ms > 0 {
-		e.AttemptDeadlineMs = s.Tx.Stamp + min(ms, bound.MaxDurationMS)
+		e.AttemptDeadlineMs = s.Tx.Stamp + min(ms, bound.MaxDurationMS) + spec.PrefetchWaitMS(e)
 		e.DeadlineMs = min(e.DeadlineMs, e.AttemptDeadlineMs)
 	}
 	if spec.RetryOf(e).GetMaxElapsedMs() > 0 && e.BudgetStartedMs == 0 {

@@ -205,7 +205,7 @@ func (s *Store) DropLease(e *storagev1.Execution) {
 	s.Journals.LeaseEnded(e)
 	e.Fencing, e.Worker, e.ClaimId = 0, "", ""
 	e.LeasedMs, e.LeaseLengthMs, e.DeadlineMs, e.GraceStartMs = 0, 0, 0, 0
-	e.CancelRequested = false
+	e.CancelRequested, e.Prefetched = false, false
 }
 
 // HistoryBucket returns the history bucket for e if it ends now.

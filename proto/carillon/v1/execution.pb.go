@@ -508,6 +508,8 @@ type Attempt struct {
 	ErrorType string `protobuf:"bytes,9,opt,name=error_type,json=errorType,proto3" json:"error_type,omitempty"`
 	// The file and line of the error, if the worker reported them. It is redacted like error.
 	ErrorLocation string `protobuf:"bytes,10,opt,name=error_location,json=errorLocation,proto3" json:"error_location,omitempty"`
+	// Set if the attempt lost a lease that its worker had prefetched. It may never have started, so the retry policy ignores it.
+	Prefetched    bool `protobuf:"varint,11,opt,name=prefetched,proto3" json:"prefetched,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -610,6 +612,13 @@ func (x *Attempt) GetErrorLocation() string {
 		return x.ErrorLocation
 	}
 	return ""
+}
+
+func (x *Attempt) GetPrefetched() bool {
+	if x != nil {
+		return x.Prefetched
+	}
+	return false
 }
 
 // Execution is the single run of one occurrence of a job, including all of its attempts.
@@ -2122,7 +2131,7 @@ var File_carillon_v1_execution_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\n" +
-	"\x1bcarillon/v1/execution.proto\x12\vcarillon.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x95\x03\n" +
+	"\x1bcarillon/v1/execution.proto\x12\vcarillon.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb5\x03\n" +
 	"\aAttempt\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12%\n" +
 	"\x0efencing_number\x18\x02 \x01(\x04R\rfencingNumber\x12\x16\n" +
@@ -2136,7 +2145,10 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\n" +
 	"error_type\x18\t \x01(\tR\terrorType\x12%\n" +
 	"\x0eerror_location\x18\n" +
-	" \x01(\tR\rerrorLocation\"\xcf\x11\n" +
+	" \x01(\tR\rerrorLocation\x12\x1e\n" +
+	"\n" +
+	"prefetched\x18\v \x01(\bR\n" +
+	"prefetched\"\xcf\x11\n" +
 	"\tExecution\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12\x16\n" +

@@ -110,6 +110,10 @@ type ClaimRequest struct {
 	MaxBytes uint32 `protobuf:"varint,9,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 	// The form in which to return payloads. Default: bytes.
 	PayloadFormat PayloadFormat `protobuf:"varint,10,opt,name=payload_format,json=payloadFormat,proto3,enum=carillon.v1.PayloadFormat" json:"payload_format,omitempty"`
+	// How many of max_executions the worker has no free slot for yet. It requires a wait of 0. The server fills this part only while no
+	// other claim is waiting, and only with executions that a short delay or a crash of the worker cannot harm. They come last in the
+	// response. Start each within a second or release it as unstarted. Losing its lease does not count as an attempt. Default: 0.
+	Prefetch      uint32 `protobuf:"varint,11,opt,name=prefetch,proto3" json:"prefetch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -214,6 +218,13 @@ func (x *ClaimRequest) GetPayloadFormat() PayloadFormat {
 	return PayloadFormat_PAYLOAD_FORMAT_UNSPECIFIED
 }
 
+func (x *ClaimRequest) GetPrefetch() uint32 {
+	if x != nil {
+		return x.Prefetch
+	}
+	return 0
+}
+
 // ClaimResponse has the leases granted.
 type ClaimResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -225,8 +236,7 @@ type ClaimResponse struct {
 	// send a heartbeat now to learn which execution it was. This is only a hint and may be lost, in which case the next
 	// regular heartbeat reports the cancellation.
 	HeartbeatNow bool `protobuf:"varint,3,opt,name=heartbeat_now,json=heartbeatNow,proto3" json:"heartbeat_now,omitempty"`
-	// Set if more work is probably ready, so that it pays to send the next claim together with completions, in an Exchange.
-	// A server without that call never sets it.
+	// Set if more work is probably ready, so that it pays to prefetch, and to send the next claim together with completions, in an Exchange.
 	SuggestExchange bool `protobuf:"varint,4,opt,name=suggest_exchange,json=suggestExchange,proto3" json:"suggest_exchange,omitempty"`
 	// How long the server had this request before it granted the first of the leases, rounded down to 100 ms. The leases began no
 	// earlier than this long after the claim was first sent, however late the response arrives.
@@ -347,8 +357,8 @@ type Lease struct {
 	// it, so compare the two before reporting a delay of your own. Unset if there is no delay or the server is too old to
 	// report it.
 	Backoff *durationpb.Duration `protobuf:"bytes,20,opt,name=backoff,proto3" json:"backoff,omitempty"`
-	// The time limit for this attempt, counted from receipt. Heartbeats extend the lease beyond it only with
-	// worker_enforces_timeout. Unset if there is no limit.
+	// The time limit for this attempt, counted from receipt, or from its start if it was prefetched. Heartbeats extend the lease beyond it
+	// only with worker_enforces_timeout. Unset if there is no limit.
 	AttemptTimeout *durationpb.Duration `protobuf:"bytes,21,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
 	// The payload as UTF-8 text. Set instead of payload if the request's payload_format asks for it.
 	PayloadText *string `protobuf:"bytes,22,opt,name=payload_text,json=payloadText,proto3,oneof" json:"payload_text,omitempty"`
@@ -372,7 +382,7 @@ type Lease struct {
 	// Whether a release makes the execution a dead letter unless it is reported as unstarted. That is so if the job has at_most_once, or if
 	// its retry policy has only one attempt.
 	AtMostOnce bool `protobuf:"varint,60,opt,name=at_most_once,json=atMostOnce,proto3" json:"at_most_once,omitempty"`
-	// Whether losing this lease would make the execution a dead letter. A worker that prefetches should start or release it at once.
+	// Whether losing this lease would make the execution a dead letter. Such an execution is never prefetched.
 	LastChance    bool `protobuf:"varint,61,opt,name=last_chance,json=lastChance,proto3" json:"last_chance,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1924,7 +1934,7 @@ var File_carillon_v1_worker_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\n" +
-	" carillon/v1/worker_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdb\x03\n" +
+	" carillon/v1/worker_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf7\x03\n" +
 	"\fClaimRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x19\n" +
 	"\bclaim_id\x18\x02 \x01(\tR\aclaimId\x12\x16\n" +
@@ -1936,7 +1946,8 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\tfirst_try\x18\b \x01(\bR\bfirstTry\x12\x1b\n" +
 	"\tmax_bytes\x18\t \x01(\rR\bmaxBytes\x12A\n" +
 	"\x0epayload_format\x18\n" +
-	" \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x1a:\n" +
+	" \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12\x1a\n" +
+	"\bprefetch\x18\v \x01(\rR\bprefetch\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xda\x01\n" +

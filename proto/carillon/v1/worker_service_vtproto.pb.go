@@ -52,6 +52,11 @@ func (m *ClaimRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Prefetch != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Prefetch))
+		i--
+		dAtA[i] = 0x58
+	}
 	if m.PayloadFormat != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.PayloadFormat))
 		i--
@@ -1468,6 +1473,9 @@ func (m *ClaimRequest) SizeVT() (n int) {
 	if m.PayloadFormat != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.PayloadFormat))
 	}
+	if m.Prefetch != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Prefetch))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -2389,6 +2397,25 @@ func (m *ClaimRequest) unmarshalVTDepth(dAtA []byte, dEpTh int) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.PayloadFormat |= PayloadFormat(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 11:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Prefetch", wireType)
+			}
+			m.Prefetch = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Prefetch |= uint32(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

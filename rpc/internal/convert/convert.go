@@ -195,7 +195,7 @@ func attemptOf(e *storagev1.Execution, a *storagev1.Attempt) *carillonv1.Attempt
 	return &carillonv1.Attempt{
 		Number: a.Number, FencingNumber: a.Fencing, Worker: a.Worker, StartTime: OptionalTime(a.StartedMs),
 		EndTime: OptionalTime(a.EndedMs), Outcome: carillonv1.Outcome(a.Outcome), Error: a.Error,
-		Lateness: lateness(e, a.StartedMs), ErrorType: a.ErrorType, ErrorLocation: a.ErrorLocation,
+		Lateness: lateness(e, a.StartedMs), ErrorType: a.ErrorType, ErrorLocation: a.ErrorLocation, Prefetched: a.Prefetched,
 	}
 }
 

@@ -42,13 +42,18 @@ func (t *Table) CanMatch() bool { return slices.ContainsFunc(t.hot, (*queue).can
 // NeedsPlan reports whether there may be work for a poll, here or on another node.
 func (t *Table) NeedsPlan() bool { return len(t.hot)+len(t.outbox.hintPending) > 0 }
 
-// Match assigns ready executions to the waiting polls of hot queues, in order of arrival.
+// Match assigns ready executions to the waiting polls of hot queues, in order of arrival. All free slots are filled before any
+// poll prefetches.
 func (t *Table) Match(rounds Rounds, a *timing.Alarm) {
 	t.matches++
 	heads := t.heads()
+	var prefetching []*Poll
 	for p := heads.next(t.matches); p != nil; p = heads.next(t.matches) {
 		t.fill(p, rounds, a)
 		if p.remaining() == 0 {
+			if p.Request.Prefetch > 0 {
+				prefetching = append(prefetching, p)
+			}
 			continue
 		}
 		if !rounds.HasOpenShard() {
@@ -57,6 +62,9 @@ func (t *Table) Match(rounds Rounds, a *timing.Alarm) {
 		for _, q := range p.queues {
 			q.exhausted = t.matches
 		}
+	}
+	for _, p := range prefetching {
+		t.prefetch(p, rounds, a)
 	}
 }
 

@@ -38,7 +38,9 @@ type Poll struct {
 	closing, completed bool
 	// waits means that the poll is blocking: one of its calls has a positive Wait.
 	waits bool
-	done  chan struct{}
+	// isPrefetching is set while Match picks executions beyond the worker's free slots.
+	isPrefetching bool
+	done          chan struct{}
 }
 
 // remaining returns how many more executions may be reserved for the poll.
@@ -46,7 +48,10 @@ func (p *Poll) remaining() int {
 	if p.closing || p.completed {
 		return 0
 	}
-	return p.Request.Max - len(p.got) - p.reserved
+	if p.isPrefetching {
+		return p.Request.Max - len(p.got) - p.reserved
+	}
+	return max(0, p.Request.Slots()-len(p.got)-p.reserved)
 }
 
 // Done is closed when the poll has completed.
@@ -63,7 +68,8 @@ func (p *Poll) Reserved() int { return p.reserved }
 
 // MissesWork reports whether the poll is open and empty although there is work for it.
 func (p *Poll) MissesWork() bool {
-	return p.remaining() == p.Request.Max && slices.ContainsFunc(p.queues, func(q *queue) bool { return q.work.Available() > 0 })
+	return !p.closing && !p.completed && len(p.got)+p.reserved == 0 &&
+		slices.ContainsFunc(p.queues, func(q *queue) bool { return q.work.Available() > 0 })
 }
 
 // Add adds a poll with a new claim id. waits means that it is blocking.

@@ -90,6 +90,8 @@ type queue struct {
 	hot bool
 	// exhausted is the number of the last Match that found nothing more to pick from the queue.
 	exhausted uint64
+	// noPrefetchUntil is when the queue may be prefetched from again.
+	noPrefetchUntil time.Time
 }
 
 // acquire returns the named queue, creating it if necessary, and adds a reference to it.

@@ -1332,7 +1332,9 @@ type PollRequest struct {
 	// The claim will wait for work, so timers need not fire ahead of their tick.
 	CanWait bool `protobuf:"varint,13,opt,name=can_wait,json=canWait,proto3" json:"can_wait,omitempty"`
 	// The worker's position in the list of shards, from which it continues if it connects to the target.
-	Position      uint32 `protobuf:"varint,14,opt,name=position,proto3" json:"position,omitempty"`
+	Position uint32 `protobuf:"varint,14,opt,name=position,proto3" json:"position,omitempty"`
+	// How many of max the worker has no free slot for.
+	Prefetch      uint32 `protobuf:"varint,15,opt,name=prefetch,proto3" json:"prefetch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1454,6 +1456,13 @@ func (x *PollRequest) GetCanWait() bool {
 func (x *PollRequest) GetPosition() uint32 {
 	if x != nil {
 		return x.Position
+	}
+	return 0
+}
+
+func (x *PollRequest) GetPrefetch() uint32 {
+	if x != nil {
+		return x.Prefetch
 	}
 	return 0
 }
@@ -4180,7 +4189,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
 	"\x05shard\x18\x03 \x01(\rR\x05shard\x12\x12\n" +
 	"\x04term\x18\x04 \x01(\x04R\x04term\x12!\n" +
-	"\fleader_store\x18\x05 \x01(\tR\vleaderStore\"\xc5\x03\n" +
+	"\fleader_store\x18\x05 \x01(\tR\vleaderStore\"\xe1\x03\n" +
 	"\vPollRequest\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\tR\x05store\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x19\n" +
@@ -4195,7 +4204,8 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\tmax_bytes\x18\v \x01(\rR\bmaxBytes\x12\x1c\n" +
 	"\tcontinued\x18\f \x01(\bR\tcontinued\x12\x19\n" +
 	"\bcan_wait\x18\r \x01(\bR\acanWait\x12\x1a\n" +
-	"\bposition\x18\x0e \x01(\rR\bposition\x1a:\n" +
+	"\bposition\x18\x0e \x01(\rR\bposition\x12\x1a\n" +
+	"\bprefetch\x18\x0f \x01(\rR\bprefetch\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01J\x04\b\t\x10\n" +

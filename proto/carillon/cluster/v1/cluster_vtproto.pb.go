@@ -823,6 +823,11 @@ func (m *PollRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Prefetch != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Prefetch))
+		i--
+		dAtA[i] = 0x78
+	}
 	if m.Position != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Position))
 		i--
@@ -1698,6 +1703,9 @@ func (m *PollRequest) SizeVT() (n int) {
 	}
 	if m.Position != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Position))
+	}
+	if m.Prefetch != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Prefetch))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -4146,6 +4154,25 @@ func (m *PollRequest) unmarshalVTDepth(dAtA []byte, dEpTh int) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.Position |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 15:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Prefetch", wireType)
+			}
+			m.Prefetch = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Prefetch |= uint32(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

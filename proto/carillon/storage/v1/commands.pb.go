@@ -2503,7 +2503,9 @@ type Claim struct {
 	// The timer fires, and its execution becomes ready if it cannot be leased.
 	Picks [][]byte `protobuf:"bytes,4,rep,name=picks,proto3" json:"picks,omitempty"`
 	// Level 4. The execution of a timer is leased only if it is in one of these queues, because its job may have moved since the pick.
-	Queues        []string `protobuf:"bytes,5,rep,name=queues,proto3" json:"queues,omitempty"`
+	Queues []string `protobuf:"bytes,5,rep,name=queues,proto3" json:"queues,omitempty"`
+	// Level 6. The worker has no free slot for the picks. The command stops at the first execution that may not wait for one.
+	Prefetch      bool `protobuf:"varint,6,opt,name=prefetch,proto3" json:"prefetch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2571,6 +2573,13 @@ func (x *Claim) GetQueues() []string {
 		return x.Queues
 	}
 	return nil
+}
+
+func (x *Claim) GetPrefetch() bool {
+	if x != nil {
+		return x.Prefetch
+	}
+	return false
 }
 
 type Heartbeats struct {
@@ -4355,13 +4364,14 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x16\n" +
 	"\x06queues\x18\x03 \x03(\tR\x06queues\x12\x10\n" +
 	"\x03max\x18\x04 \x01(\rR\x03max\x12\x19\n" +
-	"\blease_ms\x18\x05 \x01(\x03R\aleaseMs\"\x83\x01\n" +
+	"\blease_ms\x18\x05 \x01(\x03R\aleaseMs\"\x9f\x01\n" +
 	"\x05Claim\x12\x19\n" +
 	"\bclaim_id\x18\x01 \x01(\tR\aclaimId\x12\x16\n" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x19\n" +
 	"\blease_ms\x18\x03 \x01(\x03R\aleaseMs\x12\x14\n" +
 	"\x05picks\x18\x04 \x03(\fR\x05picks\x12\x16\n" +
-	"\x06queues\x18\x05 \x03(\tR\x06queues\"B\n" +
+	"\x06queues\x18\x05 \x03(\tR\x06queues\x12\x1a\n" +
+	"\bprefetch\x18\x06 \x01(\bR\bprefetch\"B\n" +
 	"\n" +
 	"Heartbeats\x124\n" +
 	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.HeartbeatR\x05items\"\x8e\x02\n" +

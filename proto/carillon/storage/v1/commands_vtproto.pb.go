@@ -756,6 +756,7 @@ func (m *Claim) CloneVT() *Claim {
 	r.ClaimId = m.ClaimId
 	r.Worker = m.Worker
 	r.LeaseMs = m.LeaseMs
+	r.Prefetch = m.Prefetch
 	if rhs := m.Picks; rhs != nil {
 		tmpContainer := make([][]byte, len(rhs))
 		for k, v := range rhs {
@@ -3620,6 +3621,16 @@ func (m *Claim) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Prefetch {
+		i--
+		if m.Prefetch {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x30
+	}
 	if len(m.Queues) > 0 {
 		for iNdEx := len(m.Queues) - 1; iNdEx >= 0; iNdEx-- {
 			i -= len(m.Queues[iNdEx])
@@ -6009,6 +6020,9 @@ func (m *Claim) SizeVT() (n int) {
 			l = len(s)
 			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
+	}
+	if m.Prefetch {
+		n += 2
 	}
 	n += len(m.unknownFields)
 	return n
@@ -13545,6 +13559,26 @@ func (m *Claim) unmarshalVTUnsafeDepth(dAtA []byte, dEpTh int) error {
 			}
 			m.Queues = append(m.Queues, stringValue)
 			iNdEx = postIndex
+		case 6:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Prefetch", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Prefetch = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -2799,6 +2799,8 @@ type Attempt struct {
 	// Level 5. The type and the location of the error, if the worker reported them.
 	ErrorType     string `protobuf:"bytes,20,opt,name=error_type,json=errorType,proto3" json:"error_type,omitempty"`
 	ErrorLocation string `protobuf:"bytes,21,opt,name=error_location,json=errorLocation,proto3" json:"error_location,omitempty"`
+	// Level 6. Set if the lease was prefetched and then lost, which does not count towards the retry policy.
+	Prefetched    bool `protobuf:"varint,22,opt,name=prefetched,proto3" json:"prefetched,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2910,6 +2912,13 @@ func (x *Attempt) GetErrorLocation() string {
 	return ""
 }
 
+func (x *Attempt) GetPrefetched() bool {
+	if x != nil {
+		return x.Prefetched
+	}
+	return false
+}
+
 // Execution is the one row of an accepted (or waiting) occurrence. Its state decides its key space.
 type Execution struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3018,7 +3027,9 @@ type Execution struct {
 	ShortLog *AttemptLog `protobuf:"bytes,96,opt,name=short_log,json=shortLog,proto3" json:"short_log,omitempty"`
 	// Level 6. Set if the execution was requeued or backfilled, and its job allows only one active execution. It is blocked until the job
 	// has no other, and the overlap policy neither skips nor cancels it.
-	ExtraRun      bool `protobuf:"varint,100,opt,name=extra_run,json=extraRun,proto3" json:"extra_run,omitempty"`
+	ExtraRun bool `protobuf:"varint,100,opt,name=extra_run,json=extraRun,proto3" json:"extra_run,omitempty"`
+	// Level 6. Set while leased, if the worker had no free slot for the execution when it claimed it.
+	Prefetched    bool `protobuf:"varint,101,opt,name=prefetched,proto3" json:"prefetched,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3483,6 +3494,13 @@ func (x *Execution) GetShortLog() *AttemptLog {
 func (x *Execution) GetExtraRun() bool {
 	if x != nil {
 		return x.ExtraRun
+	}
+	return false
+}
+
+func (x *Execution) GetPrefetched() bool {
+	if x != nil {
+		return x.Prefetched
 	}
 	return false
 }
@@ -7979,7 +7997,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x02by\x18\x01 \x01(\tR\x02by\x12\x19\n" +
 	"\buntil_ms\x18\x02 \x01(\x03R\auntilMs\x124\n" +
 	"\x06resume\x18\x03 \x01(\x0e2\x1c.carillon.storage.v1.CatchUpR\x06resume\x12\x12\n" +
-	"\x04over\x18\x04 \x01(\bR\x04over\"\xf4\x02\n" +
+	"\x04over\x18\x04 \x01(\bR\x04over\"\x94\x03\n" +
 	"\aAttempt\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x18\n" +
 	"\afencing\x18\x02 \x01(\x04R\afencing\x12\x16\n" +
@@ -7993,7 +8011,10 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\x12\x1d\n" +
 	"\n" +
 	"error_type\x18\x14 \x01(\tR\terrorType\x12%\n" +
-	"\x0eerror_location\x18\x15 \x01(\tR\rerrorLocation\"\x93\x13\n" +
+	"\x0eerror_location\x18\x15 \x01(\tR\rerrorLocation\x12\x1e\n" +
+	"\n" +
+	"prefetched\x18\x16 \x01(\bR\n" +
+	"prefetched\"\xb3\x13\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -8070,7 +8091,10 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"failedStep\x12$\n" +
 	"\x0egrace_start_ms\x18_ \x01(\x03R\fgraceStartMs\x12<\n" +
 	"\tshort_log\x18` \x01(\v2\x1f.carillon.storage.v1.AttemptLogR\bshortLog\x12\x1b\n" +
-	"\textra_run\x18d \x01(\bR\bextraRunB\x11\n" +
+	"\textra_run\x18d \x01(\bR\bextraRun\x12\x1e\n" +
+	"\n" +
+	"prefetched\x18e \x01(\bR\n" +
+	"prefetchedB\x11\n" +
 	"\x0f_received_order\"\x91\x01\n" +
 	"\bLogIndex\x12;\n" +
 	"\battempts\x18\x01 \x03(\v2\x1f.carillon.storage.v1.AttemptLogR\battempts\x12)\n" +

@@ -499,6 +499,7 @@ func (m *Attempt) CloneVT() *Attempt {
 	r.State = m.State
 	r.ErrorType = m.ErrorType
 	r.ErrorLocation = m.ErrorLocation
+	r.Prefetched = m.Prefetched
 	if len(m.unknownFields) > 0 {
 		r.unknownFields = make([]byte, len(m.unknownFields))
 		copy(r.unknownFields, m.unknownFields)
@@ -572,6 +573,7 @@ func (m *Execution) CloneVT() *Execution {
 	r.GraceStartMs = m.GraceStartMs
 	r.ShortLog = m.ShortLog.CloneVT()
 	r.ExtraRun = m.ExtraRun
+	r.Prefetched = m.Prefetched
 	if rhs := m.Progress; rhs != nil {
 		tmpBytes := make([]byte, len(rhs))
 		copy(tmpBytes, rhs)
@@ -3319,6 +3321,18 @@ func (m *Attempt) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Prefetched {
+		i--
+		if m.Prefetched {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xb0
+	}
 	if len(m.ErrorLocation) > 0 {
 		i -= len(m.ErrorLocation)
 		copy(dAtA[i:], m.ErrorLocation)
@@ -3419,6 +3433,18 @@ func (m *Execution) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.Prefetched {
+		i--
+		if m.Prefetched {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x6
+		i--
+		dAtA[i] = 0xa8
 	}
 	if m.ExtraRun {
 		i--
@@ -8401,6 +8427,9 @@ func (m *Attempt) SizeVT() (n int) {
 	if l > 0 {
 		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
+	if m.Prefetched {
+		n += 3
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -8621,6 +8650,9 @@ func (m *Execution) SizeVT() (n int) {
 		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	if m.ExtraRun {
+		n += 3
+	}
+	if m.Prefetched {
 		n += 3
 	}
 	n += len(m.unknownFields)
@@ -15558,6 +15590,26 @@ func (m *Attempt) unmarshalVTUnsafeDepth(dAtA []byte, dEpTh int) error {
 			}
 			m.ErrorLocation = stringValue
 			iNdEx = postIndex
+		case 22:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Prefetched", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Prefetched = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -17170,6 +17222,26 @@ func (m *Execution) unmarshalVTUnsafeDepth(dAtA []byte, dEpTh int) error {
 				}
 			}
 			m.ExtraRun = bool(v != 0)
+		case 101:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Prefetched", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Prefetched = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

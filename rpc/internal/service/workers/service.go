@@ -110,6 +110,9 @@ func (s *Service) deliver(ctx context.Context, c *claim) (*carillonv1.ClaimRespo
 		s.Poller.Release(granted[fit:])
 		granted = granted[:fit]
 	}
+	if poll.Prefetch > 0 {
+		granted = prefetchedLast(granted)
+	}
 	level := uint32(bound.BaseLevel)
 	if len(granted) > 0 && s.Level.KnownToHave(ctx, bound.MaxLevel) {
 		level = bound.MaxLevel
@@ -135,9 +138,16 @@ func (s *Service) deliver(ctx context.Context, c *claim) (*carillonv1.ClaimRespo
 		res.Leases = append(res.Leases, lease)
 	}
 	res.Waited = s.waited(c)
-	res.SuggestExchange = len(granted) == poll.Max && poll.Max <= maxSuggestedClaim
+	res.SuggestExchange = len(granted) >= max(1, poll.Slots()) && poll.Slots() <= maxSuggestedClaim
 	call.From(ctx).Undelivered = func() { s.Poller.Release(repeatable(granted[:delivered])) }
 	return res, nil
+}
+
+// prefetchedLast returns the leases in the order in which the worker should start them. Those of different shards arrive in any order.
+func prefetchedLast(leases []*storagev1.Execution) []*storagev1.Execution {
+	return slices.SortedStableFunc(slices.Values(leases), func(a, b *storagev1.Execution) int {
+		return cmp.Compare(spec.PrefetchWaitMS(a), spec.PrefetchWaitMS(b))
+	})
 }
 
 // waitedGrain rounds ClaimResponse.waited down, so that the response to a claim that finds work at once does not have it.
@@ -185,7 +195,12 @@ func (s *Service) poll(ctx context.Context, c *claim) {
 		s.Claims.Add(poll.Queues, 1)
 		defer s.Claims.Add(poll.Queues, -1)
 	}
-	c.granted, c.err = s.Poller.Poll(ctx, *poll)
+	if poll.Prefetch > 0 && !s.Level.KnownToHave(ctx, bound.PrefetchLevel) {
+		poll.Max, poll.Prefetch = poll.Slots(), 0
+	}
+	if poll.Max > 0 {
+		c.granted, c.err = s.Poller.Poll(ctx, *poll)
+	}
 }
 
 // parseClaim validates a claim.
@@ -212,7 +227,13 @@ func parseClaim(v *validate.Violations, req *carillonv1.ClaimRequest) backend.Po
 		MaxBytes: cmp.Or(int(req.MaxBytes), limits.DefaultClaimBytes),
 		LeaseMS:  v.Duration("lease", req.Lease, 0, joboption.Lease.Duration.Min, joboption.Lease.Duration.Max),
 		Wait:     time.Duration(v.Duration("wait", req.Wait, 0, 0, limits.MaxWait)) * time.Millisecond,
-		FirstTry: req.FirstTry || req.ClaimId == "",
+		FirstTry: req.FirstTry || req.ClaimId == "", Prefetch: int(req.Prefetch),
+	}
+	if poll.Prefetch > poll.Max {
+		v.Add("prefetch", "is %d, but it is a part of max_executions, which is %d", poll.Prefetch, poll.Max)
+	}
+	if poll.Prefetch > 0 && poll.Wait > 0 {
+		v.Add("prefetch", "must be 0 in a claim that waits")
 	}
 	if poll.ClaimID == "" {
 		poll.ClaimID = propose.NewID()
@@ -258,7 +279,7 @@ func (s *Service) attemptTimeLeft(e *storagev1.Execution) *durationpb.Duration {
 	if e.AttemptDeadlineMs == 0 {
 		return nil
 	}
-	return convert.Duration(max(1, e.AttemptDeadlineMs-s.Clock.NowMS()))
+	return convert.Duration(max(1, e.AttemptDeadlineMs-spec.PrefetchWaitMS(e)-s.Clock.NowMS()))
 }
 
 // holder identifies the lease that a worker refers to.

@@ -209,6 +209,19 @@ bench-compare: $(RELEASE_BINARY) build ## Compare the checkout's speed with that
 	$(GO) build -o bin/compare ./integration/bench/compare
 	bin/compare -release $(RELEASE_BINARY) -release-name '$(RELEASE_NAME)' -checkout ./carillon $(COMPARE_FLAGS)
 
+.PHONY: bench-features
+bench-features: build build-ts bin/.features/python bin/.features/node ## Time each feature in each SDK, beside Celery and BullMQ (ten minutes; FEATURES_FLAGS=-h lists the options)
+	$(GO) build -o bin/features ./integration/bench/features
+	bin/features $(FEATURES_FLAGS)
+
+bin/.features/python: integration/bench/features/conda.txt
+	@command -v micromamba >/dev/null || { echo 'install micromamba, or put the conda-forge packages of $< in $@'; exit 1; }
+	rm -rf $@
+	micromamba create -q -y -p '$(CURDIR)/$@' -c conda-forge -f $< || { rm -rf $@; exit 1; }
+
+bin/.features/node:
+	npm install --silent --no-audit --ignore-scripts --prefix $@ bullmq@6 ioredis@6 || { rm -rf $@; exit 1; }
+
 .PHONY: bench-peers check-peers lint-peers test-peers
 bench-peers: build ## Compare Carillon with River and NATS (needs Linux, initdb and postgres; PEERS_FLAGS=-h lists the options)
 	cd integration/bench/peers && $(GO) run . -binary '$(CURDIR)/carillon' $(PEERS_FLAGS)
@@ -256,15 +269,15 @@ lint-ts-format: typescript/node_modules ## Check that new TypeScript files are f
 	  .ci/allow-old-files .prettierignore 70 'is not formatted: run make fmt-ts'
 
 lint-python: ## Run ruff and mypy on the Python SDK and its program for test-sdks
-	cd python && ruff check --no-cache --config pyproject.toml . ../integration/sdk ../integration/bench/sdk
-	cd python && ruff format --no-cache --config pyproject.toml --diff . ../integration/sdk ../integration/bench/sdk
+	cd python && ruff check --no-cache --config pyproject.toml . ../integration/sdk ../integration/bench/features
+	cd python && ruff format --no-cache --config pyproject.toml --diff . ../integration/sdk ../integration/bench/features
 	ruff check --no-cache examples/django examples/fastapi
 	ruff format --no-cache --diff examples/django examples/fastapi
 	cd python && mypy --cache-dir /dev/null
 
 .PHONY: lint-js lint-deploy lint-ci vulncheck
 lint-js: lint-ts-format build-example-node integration/console/node_modules ## Type-check and lint the TypeScript SDK, the Node example and the console's script
-	typescript/node_modules/.bin/eslint --max-warnings 0 --config typescript/eslint.config.js integration/bench/sdk
+	typescript/node_modules/.bin/eslint --max-warnings 0 --config typescript/eslint.config.js integration/bench/features
 	cd typescript && npm run --silent lint
 	cd examples/node && npm run --silent lint
 	cd integration/console && npm run --silent lint

@@ -59,7 +59,7 @@ var dependencyOwners = map[string]string{
 	"filippo.io/age/...":                      "backup/archive integration/compat",
 	"github.com/jackc/...":                    "internal/base/dburl client/sqljobs/pgxjobs examples/go integration/bench/peers",
 	"github.com/go-sql-driver/...":            "internal/base/dburl",
-	"modernc.org/...":                         "internal/base/dburl",
+	"modernc.org/...":                         "internal/base/dburl integration/bench/features/programs/golang",
 	"github.com/emersion/...":                 "notify",
 	"github.com/sony/gobreaker/...":           "cli/internal/relay",
 }

@@ -3,12 +3,12 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"strings"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/integration/bench/internal/probe"
 	"github.com/carillon-scheduler/carillon/internal/launch"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -44,35 +44,7 @@ func (c carillonCluster) start(ctx context.Context, group *servers) (dialer, err
 		api, err := client.New(target)
 		return carillonConnection{api, p}, err
 	}
-	return dial, awaitReady(ctx, func(ctx context.Context) error { return c.checkReplicas(ctx, target) })
-}
-
-// checkReplicas fails until all nodes have joined and every shard has all its voters. An earlier measurement would omit replication.
-func (c carillonCluster) checkReplicas(ctx context.Context, target string) error {
-	api, err := client.New(target)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
-	cluster, err := api.GetCluster(ctx, &carillonv1.GetClusterRequest{})
-	if err != nil {
-		return err
-	}
-	if len(cluster.Nodes) < c.nodes || len(cluster.Shards) == 0 {
-		return fmt.Errorf("the cluster has only %d nodes and %d shards", len(cluster.Nodes), len(cluster.Shards))
-	}
-	for _, shard := range cluster.Shards {
-		voters := 0
-		for _, member := range shard.Members {
-			if !member.Learner {
-				voters++
-			}
-		}
-		if !shard.Established || voters < min(c.nodes, 3) {
-			return fmt.Errorf("shard %d lacks a leader or replicas", shard.Id)
-		}
-	}
-	return nil
+	return dial, awaitReady(ctx, func(ctx context.Context) error { return probe.Replicas(ctx, target, c.nodes) })
 }
 
 type carillonConnection struct {

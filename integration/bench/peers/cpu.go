@@ -1,14 +1,10 @@
 package main
 
 import (
-	"bytes"
-	"fmt"
-	"os"
-	"path/filepath"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/integration/bench/internal/probe"
 )
 
 // cpuSample is the CPU time that this process and each server have used so far.
@@ -25,7 +21,7 @@ func (s *servers) cpu() cpuSample {
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // fails only for invalid arguments
 	sample := cpuSample{clients: time.Duration(usage.Utime.Nano() + usage.Stime.Nano())}
 	for _, process := range s.processes {
-		sample.servers = append(sample.servers, treeCPU(strconv.Itoa(process.Pid)))
+		sample.servers = append(sample.servers, probe.TreeCPU(process.Pid)) // PostgreSQL has a process for each connection
 	}
 	return sample
 }
@@ -38,26 +34,4 @@ func (s cpuSample) costSince(before cpuSample, jobs int) cpuCost {
 		cost.busiestServer = max(cost.busiestServer, used)
 	}
 	return cost
-}
-
-// treeCPU returns the CPU time of a process and its descendants, since PostgreSQL has a process for each connection.
-func treeCPU(pid string) (total time.Duration) {
-	const tick = 10 * time.Millisecond // Linux's USER_HZ
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%s/stat", pid))
-	if err != nil {
-		return 0 // the process has ended, and its time now counts for its parent
-	}
-	afterName := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-	for _, field := range afterName[11:15] { // utime, stime, cutime and cstime
-		ticks, _ := strconv.Atoi(field)
-		total += time.Duration(ticks) * tick
-	}
-	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%s/task/*/children", pid))
-	for _, list := range lists {
-		children, _ := os.ReadFile(list)
-		for child := range strings.FieldsSeq(string(children)) {
-			total += treeCPU(child)
-		}
-	}
-	return total
 }

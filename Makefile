@@ -385,7 +385,7 @@ test-python-versions: test-binary ## Test Python's arguments and durable branche
 	done
 
 # The scenarios mostly wait, so more of them than there are cores run at once.
-test-sdks: test-binary build-ts ## Run the same worker scenarios against the Go, TypeScript and Python SDKs (needs Linux, Node.js and httpx)
+test-sdks: test-binary build-ts ## Run the same worker scenarios against the Go, TypeScript and Python SDKs (needs Linux, Node.js and Python)
 	$(GO_TEST) -tags sdks -parallel 8 ./integration/sdk
 
 test-console: test-binary integration/console/node_modules ## Drive the console in a browser (needs Node.js, Chromium and nginx)

@@ -1,4 +1,4 @@
-"""Installs the package as users do. The environments borrow httpx and the build tools from this one, so no index is needed."""
+"""Installs the package as users do. The environments borrow the build tools from this one, so no index is needed."""
 
 import os
 import shutil

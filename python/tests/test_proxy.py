@@ -1,6 +1,6 @@
 import pytest
 
-from carillon._proxy import proxy_for
+from carillon._http.proxy import proxy_for
 
 
 @pytest.mark.parametrize(

@@ -7,10 +7,11 @@ loops, and health checks continue while a caller waits.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import threading
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any, Generic, TypeVar
 
 from . import _gevent
 
@@ -31,11 +32,11 @@ if hasattr(os, "register_at_fork"):
 
 
 def _loop() -> asyncio.AbstractEventLoop:
-    if os.getpid() not in _loops:
+    if (pid := os.getpid()) not in _loops:
         with _lock:
-            if os.getpid() not in _loops:
-                _loops[os.getpid()] = _gevent.start_loop() if _gevent.is_active() else _start_loop()
-    return _loops[os.getpid()]
+            if pid not in _loops:
+                _loops[pid] = _gevent.start_loop() if _gevent.is_active() else _start_loop()
+    return _loops[pid]
 
 
 def _start_loop() -> asyncio.AbstractEventLoop:
@@ -44,15 +45,46 @@ def _start_loop() -> asyncio.AbstractEventLoop:
     return loop
 
 
-def run(call: Coroutine[Any, Any, T]) -> T:
+class _Call(Generic[T]):
+    """A task that another thread starts. It costs much less than asyncio.run_coroutine_threadsafe with its chain of futures."""
+
+    task: asyncio.Task[T]
+    """Other threads may read it once on_done has been called."""
+
+    def __init__(self, coroutine: Coroutine[Any, Any, T], on_done: Callable[[asyncio.Task[T]], object]) -> None:
+        self._on_done, self._loop = on_done, _loop()
+        self._loop.call_soon_threadsafe(self._start, coroutine)
+
+    def cancel(self) -> None:
+        self._loop.call_soon_threadsafe(lambda: self.task.cancel())
+
+    def _start(self, coroutine: Coroutine[Any, Any, T]) -> None:
+        self.task = self._loop.create_task(coroutine)
+        self.task.add_done_callback(self._finish)
+
+    def _finish(self, task: asyncio.Task[T]) -> None:
+        if not task.cancelled():
+            task.exception()  # The caller may have left, and asyncio would log an exception that nobody has read.
+        self._on_done(task)
+
+
+def run(coroutine: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine on the loop, and blocks until it has ended."""
-    if _gevent.is_active():
-        return _gevent.run(call, _loop())
-    future = asyncio.run_coroutine_threadsafe(call, _loop())
+    wait, wake = _gevent.waiter() if _gevent.is_active() else _waiter()
+    call = _Call(coroutine, lambda _: wake())
     try:
-        return future.result()
-    finally:
-        future.cancel()  # after KeyboardInterrupt
+        wait()
+    except BaseException:  # such as KeyboardInterrupt or gevent.Timeout
+        call.cancel()
+        raise
+    return call.task.result()
+
+
+def _waiter() -> tuple[Callable[[], object], Callable[[], object]]:
+    """Returns a function that blocks until another thread has called the second."""
+    lock = threading.Lock()
+    lock.acquire()
+    return lock.acquire, lock.release
 
 
 async def run_async(call: Coroutine[Any, Any, T]) -> T:
@@ -67,6 +99,23 @@ def post(function: Callable[..., object], *arguments: object) -> None:
     _loop().call_soon_threadsafe(function, *arguments)
 
 
-def start(call: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
+def start(coroutine: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
     """Starts a coroutine on the loop, and returns a future of the caller's loop."""
-    return asyncio.wrap_future(asyncio.run_coroutine_threadsafe(call, _loop()))
+    caller = asyncio.get_running_loop()
+    future: asyncio.Future[T] = caller.create_future()
+
+    def settle(task: asyncio.Task[T]) -> None:
+        if future.cancelled() or task.cancelled():
+            future.cancel()
+        elif (error := task.exception()) is not None:
+            future.set_exception(error)
+        else:
+            future.set_result(task.result())
+
+    def wake(task: asyncio.Task[T]) -> None:
+        with contextlib.suppress(RuntimeError):  # The caller's loop is closed.
+            caller.call_soon_threadsafe(settle, task)
+
+    call = _Call(coroutine, wake)
+    future.add_done_callback(lambda future: call.cancel() if future.cancelled() else None)
+    return future

@@ -24,7 +24,7 @@ TRY_TIMEOUT = 10.0
 _LAST_TRY_MARGIN = 0.5
 _WARNING_INTERVAL = 60.0
 _MAX_IN_FLIGHT = 32
-"""Limits calls other than long polls, because httpx slows down with the number of its connections."""
+"""Limits calls other than long polls, because each needs a connection of its own."""
 _CLAIMS = ("WorkerService/Claim", "ExchangeService/Exchange")
 
 
@@ -152,9 +152,10 @@ class Connection:
         raise ServerTooOld("failed_precondition", "the server is older than 0.6.0, and must be upgraded first", not_applied=True)
 
     def _log_warnings(self, response: Response) -> None:
-        for header in response.headers.get_list("Carillon-Warning"):
-            with contextlib.suppress(ValueError, KeyError):  # A proxy may have joined several headers.
-                warning = json.loads(header)
+        if "carillon-warning" not in response.headers:
+            return
+        with contextlib.suppress(ValueError, KeyError, TypeError):
+            for warning in json.loads(f"[{response.headers['carillon-warning']}]"):
                 if time.monotonic() - self._warned.get(warning["code"], -math.inf) >= _WARNING_INTERVAL:
                     self._warned[warning["code"]] = time.monotonic()
                     log.warning("server warning %s: %s", warning["code"], warning["message"])

@@ -158,8 +158,7 @@ class Failover:
         results = await asyncio.gather(*(other.probe() for other in others))
         if max(results) > health:
             self._move(node, others[results.index(max(results))])
-            for request in node.requests:
-                request.cancel()
+            node.abandon_requests()
 
     async def _return_to_first(self) -> None:
         """Without this, a rolling restart would gather all clients on one node."""

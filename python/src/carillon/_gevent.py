@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import importlib
 import sys
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -73,24 +73,16 @@ def start_loop() -> asyncio.AbstractEventLoop:
     return outcome
 
 
-def run(call: Coroutine[Any, Any, T], loop: asyncio.AbstractEventLoop) -> T:
-    """Runs a coroutine on the loop, and blocks only the calling greenlet. The two threads share no patched lock."""
+def waiter() -> tuple[Callable[[], object], Callable[[], object]]:
+    """Returns a function that blocks only its greenlet until another thread has called the second. They share no patched lock."""
     hub, done = sys.modules["gevent"].get_hub(), importlib.import_module("gevent.event").Event()
-    task: asyncio.Task[T]
 
-    def start() -> None:
-        nonlocal task
-        task = loop.create_task(call)
-        task.add_done_callback(lambda _: hub.loop.run_callback_threadsafe(done.set))
+    def wait() -> None:
+        with hub.loop.async_() as watcher:
+            watcher.start(lambda: None)  # A hub without a watcher reports a deadlock.
+            try:
+                done.wait()
+            finally:
+                watcher.stop()
 
-    with hub.loop.async_() as watcher:
-        watcher.start(lambda: None)  # A hub without a watcher reports a deadlock.
-        loop.call_soon_threadsafe(start)
-        try:
-            done.wait()
-        except BaseException:  # such as gevent.Timeout
-            loop.call_soon_threadsafe(lambda: task.cancel())
-            raise
-        finally:
-            watcher.stop()
-    return task.result()
+    return wait, lambda: hub.loop.run_callback_threadsafe(done.set)

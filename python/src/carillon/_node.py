@@ -12,9 +12,7 @@ import ssl
 import time
 from typing import Any, NamedTuple
 
-import httpx
-
-from ._proxy import proxy_for
+from ._http import Headers, NotSent, Pool, Reply
 from ._settings import Settings
 from ._wire import Message, parse_duration
 from .errors import CarillonError
@@ -26,6 +24,9 @@ _MIN_REVISION = 6
 """The API revision of version 0.6.0. From then on, a server refuses the fields that it does not know."""
 _RECHECK_INTERVAL = 1.0
 """After how many seconds a node that was too old is asked again."""
+
+_HEADERS = "Content-Type: application/json\r\nConnect-Protocol-Version: 1\r\nUser-Agent: carillon-python\r\n"
+_to_json = json.JSONEncoder(separators=(",", ":")).encode
 
 _PROXY_CODES = {400: "invalid_argument", 401: "unauthenticated", 403: "permission_denied", 404: "unimplemented", 405: "unimplemented"}
 
@@ -66,11 +67,11 @@ class Health(enum.IntEnum):
 
 class Response(NamedTuple):
     message: Message
-    headers: httpx.Headers
+    headers: Headers
 
     @property
     def isolated(self) -> bool:
-        return bool(self.headers.get("Carillon-Isolated") == "true")
+        return self.headers.get("carillon-isolated") == "true"
 
     @property
     def is_suspect(self) -> bool:
@@ -80,12 +81,12 @@ class Response(NamedTuple):
     @property
     def leader(self) -> str:
         """Which node leads most shards: "self", "other", "none", or "" if the response does not say."""
-        return str(self.headers.get("Carillon-Leader", ""))
+        return self.headers.get("carillon-leader", "")
 
     @property
     def home(self) -> str:
         """The opaque name of a node that leads shards, or "". A claim names the worker's home, and a health check its own node."""
-        return str(self.headers.get("Carillon-Home", ""))
+        return self.headers.get("carillon-home", "")
 
 
 class Status(NamedTuple):
@@ -98,19 +99,19 @@ class Status(NamedTuple):
 class FailoverEpoch:
     """The highest failover epoch of the cluster that a client saw last. The nodes of an old home refuse requests that carry it."""
 
-    _HEADER = "Carillon-Failover"
+    _HEADER = "carillon-failover"
     _FORMAT = re.compile(r"([\w-]{1,64})/([1-9]\d{0,14})", re.ASCII)
 
     def __init__(self) -> None:
         self._cluster_id, self._epoch = "", 0
 
-    def observe(self, response: httpx.Headers) -> None:
+    def observe(self, response: Headers) -> None:
         match = self._FORMAT.fullmatch(response.get(self._HEADER, ""))
         if match and (match[1] != self._cluster_id or int(match[2]) > self._epoch):
             self._cluster_id, self._epoch = match[1], int(match[2])
 
-    def headers(self) -> dict[str, str]:
-        return {self._HEADER: f"{self._cluster_id}/{self._epoch}"} if self._epoch else {}
+    def header(self) -> str:
+        return f"{self._HEADER}: {self._cluster_id}/{self._epoch}\r\n" if self._epoch else ""
 
 
 class Node:
@@ -118,7 +119,7 @@ class Node:
 
     def __init__(self, url: str, settings: Settings, epoch: FailoverEpoch) -> None:
         self.url = url
-        self.requests: set[asyncio.Task[Response]] = set()
+        self.requests: set[asyncio.Future[Reply]] = set()
         """The requests that may be abandoned."""
         self.last_success = -math.inf
         self.has_passed_check = False
@@ -126,58 +127,50 @@ class Node:
         self._settings = settings
         self._epoch = epoch
         self._next_check = -math.inf
-        self._tls = settings.tls_context() if url.startswith("https:") else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        # The bare transport neither follows redirects, which would carry the token along, nor logs every request.
-        self._transport = httpx.AsyncHTTPTransport(
-            verify=self._tls, proxy=proxy_for(url), limits=httpx.Limits(max_connections=None, max_keepalive_connections=32)
-        )
+        self._tls = settings.tls_context() if url.startswith("https:") else None
+        if self._tls:
+            self._tls.set_alpn_protocols(["http/1.1"])
+        self._pool = Pool(url, self._tls)
 
     async def close(self) -> None:
-        await self._transport.aclose()
+        await self._pool.close()
 
     async def post(self, procedure: str, request: Message, timeout: float, *, may_abandon: bool = False) -> Response:
         """Makes one request. Raises CarillonError."""
-        task = asyncio.create_task(self._post(procedure, request))
-        task.add_done_callback(lambda task: task.cancelled() or task.exception())  # It may fail after its caller has left.
-        if may_abandon:
-            self.requests.add(task)
-        try:
-            await asyncio.wait([task], timeout=timeout)
-            if not task.done():
-                raise Unreachable("deadline_exceeded", f"{self.url} did not respond in time")
-        finally:
-            task.cancel()
-            self.requests.discard(task)
-        if task.cancelled():
-            raise Abandoned("unavailable", f"{self.url} has stopped responding or cannot serve, and another node is healthier")
-        return task.result()
-
-    async def _post(self, procedure: str, message: Message) -> Response:
-        headers = {"Content-Type": "application/json", "Connect-Protocol-Version": "1", "User-Agent": "carillon-python"}
-        headers |= self._epoch.headers()
+        headers, body = _HEADERS + self._epoch.header(), _to_json(request).encode()
         if token := self._settings.token():
-            headers["Authorization"] = f"Bearer {token}"
-        body = json.dumps(message, separators=(",", ":")).encode()
+            headers += f"Authorization: Bearer {token}\r\n"
+        pending = self._pool.post(procedure, headers, body)
+        timer = asyncio.get_running_loop().call_later(timeout, self._time_out, pending)
+        if may_abandon:
+            self.requests.add(pending)
         try:
-            response = await self._transport.handle_async_request(
-                httpx.Request("POST", f"{self.url}/{procedure}", headers=headers, content=body)
-            )
-            try:
-                await response.aread()
-            finally:
-                await response.aclose()
-        except (httpx.HTTPError, OSError) as error:
+            reply = await pending
+        except OSError as error:
             raise self._transport_error(error) from error
-        self._epoch.observe(response.headers)
-        if response.status_code == 401:
+        finally:
+            timer.cancel()
+            self.requests.discard(pending)
+        self._epoch.observe(reply.headers)
+        if reply.status == 401:
             self._renew_certificate()
-        if response.status_code == 401 or "Carillon-Isolated" in response.headers:
+        if reply.status == 401 or "carillon-isolated" in reply.headers:
             # Only a new connection can present a renewed certificate, or reach another node through a load balancer.
-            await response.extensions["network_stream"].aclose()
-        return _interpret(response, self.url, len(body))
+            self._pool.close_idle()
+        return _interpret(reply, self.url, len(body))
 
-    def _transport_error(self, error: Exception) -> CarillonError:
-        not_sent = isinstance(error, httpx.ConnectError)
+    def _time_out(self, pending: asyncio.Future[Reply]) -> None:
+        if not pending.done():
+            pending.set_exception(Unreachable("deadline_exceeded", f"{self.url} did not respond in time"))
+
+    def abandon_requests(self) -> None:
+        reason = f"{self.url} has stopped responding or cannot serve, and another node is healthier"
+        for pending in self.requests:
+            if not pending.done():
+                pending.set_exception(Abandoned("unavailable", reason))
+
+    def _transport_error(self, error: OSError) -> CarillonError:
+        not_sent = isinstance(error, NotSent)
         cause: BaseException | None = error
         while cause:
             if isinstance(cause, ssl.SSLError) and cause.errno == ssl.SSL_ERROR_SSL and "EOF" not in str(cause):
@@ -187,8 +180,9 @@ class Node:
         return Unreachable("unavailable", f"cannot reach {self.url}: {str(error) or 'the connection broke'}", not_applied=not_sent)
 
     def _renew_certificate(self) -> None:
-        with contextlib.suppress(ValueError):  # The files may be half replaced.
-            self._settings.load_certificate(self._tls)
+        if self._tls:
+            with contextlib.suppress(ValueError):  # The files may be half replaced.
+                self._settings.load_certificate(self._tls)
 
     async def check(self, procedure: str = _HEALTH_CHECK) -> Status:
         """Returns the node's health and role. The health service is not rate limited, so idle workers can call it often."""
@@ -227,12 +221,12 @@ def item_error(item: Message) -> CarillonError:
     return CarillonError(item.get("code", "unknown"), item.get("message", ""), not_applied=hint is not None, retry_after=hint)
 
 
-def _interpret(response: httpx.Response, url: str, request_bytes: int) -> Response:
+def _interpret(response: Reply, url: str, request_bytes: int) -> Response:
     try:
-        body: Any = json.loads(response.content)
+        body: Any = json.loads(response.body)
     except ValueError:
         body = None
-    if isinstance(body, dict) and response.status_code == 200:
+    if isinstance(body, dict) and response.status == 200:
         return Response(body, response.headers)
     if not isinstance(body, dict) or not isinstance(body.get("code"), str):
         raise _proxy_error(response, url, request_bytes)
@@ -240,22 +234,22 @@ def _interpret(response: httpx.Response, url: str, request_bytes: int) -> Respon
     for detail in body.get("details", ()):
         if detail.get("type") == "carillon.v1.RetryHint":
             hint = parse_duration(detail.get("debug", {}).get("retryAfter", "0s"))
-    if hint is None and response.status_code == 429 and "Retry-After" in response.headers:
+    if hint is None and response.status == 429 and "retry-after" in response.headers:
         hint = 1.0
-    kind = Isolated if "Carillon-Isolated" in response.headers and response.status_code in (503, 504) else CarillonError
-    rejected = hint is not None or (400 <= response.status_code < 500 and body["code"] not in ("canceled", "deadline_exceeded"))
+    kind = Isolated if "carillon-isolated" in response.headers and response.status in (503, 504) else CarillonError
+    rejected = hint is not None or (400 <= response.status < 500 and body["code"] not in ("canceled", "deadline_exceeded"))
     raise kind(body["code"], body.get("message", ""), not_applied=rejected, retry_after=hint)
 
 
-def _proxy_error(response: httpx.Response, url: str, request_bytes: int) -> CarillonError:
+def _proxy_error(response: Reply, url: str, request_bytes: int) -> CarillonError:
     """Explains a response that is not Carillon's."""
-    status = response.status_code
+    status = response.status
     if status == 413:
         advice = f"raise its limit, such as nginx's client_max_body_size, to at least {request_bytes} bytes"
         return TooLarge("invalid_argument", f"a proxy refused the request as too large (HTTP 413); {advice}", not_applied=True)
     if 300 <= status < 400:
         return CarillonError("failed_precondition", f"{url} sent a redirect; use the server's own address", not_applied=True)
-    text = f"{url} sent HTTP {status} instead of a response from Carillon: {response.text.strip()[:200]!r}"
+    text = f"{url} sent HTTP {status} instead of a response from Carillon: {response.body.decode(errors='replace').strip()[:200]!r}"
     if status in _PROXY_CODES:
         return CarillonError(_PROXY_CODES[status], text, not_applied=True)
     return Unreachable("unavailable", text)

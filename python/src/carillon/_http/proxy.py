@@ -4,21 +4,27 @@ from __future__ import annotations
 
 import contextlib
 import ipaddress
-import urllib.request
-from urllib.parse import urlsplit
+from urllib.parse import SplitResult, urlsplit
 
-from ._settings import is_loopback
+from .._settings import is_loopback
 
 
 def proxy_for(url: str) -> str | None:
+    if is_loopback(url):
+        return None
+    import urllib.request  # It takes long to import.
+
     parts, proxies = urlsplit(url), urllib.request.getproxies()
     proxy = proxies.get(parts.scheme)
-    if not proxy or is_loopback(url) or urllib.request.proxy_bypass(parts.netloc):  # That also knows the system's settings.
+    if not proxy or urllib.request.proxy_bypass(parts.netloc):  # That also knows the system's settings.
         return None
-    port = parts.port or (443 if parts.scheme == "https" else 80)
-    if any(_exempts(entry.strip(), parts.hostname or "", port) for entry in proxies.get("no", "").split(",")):
+    if any(_exempts(entry.strip(), parts.hostname or "", port_of(parts)) for entry in proxies.get("no", "").split(",")):
         return None
     return proxy if "://" in proxy else f"http://{proxy}"
+
+
+def port_of(url: SplitResult) -> int:
+    return url.port or (443 if url.scheme == "https" else 80)
 
 
 def _exempts(entry: str, host: str, port: int) -> bool:

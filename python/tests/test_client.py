@@ -131,7 +131,7 @@ def test_a_quota_is_final_but_overload_is_retried_within_a_budget(make_app, prox
     with ThreadPoolExecutor(10) as pool:
         failures = [pool.submit(app.job("a").enqueue) for _ in range(10)]
     assert {(future.exception().retry_after, future.exception().not_applied) for future in failures} == {(0.01, True)}
-    assert 20 < len(proxy.calls) < 60
+    assert 20 < sum(len(call.body.get("items", [call])) for call in proxy.calls) < 60
 
 
 def test_a_server_before_0_6_0_gets_only_the_calls_of_the_cluster_service_until_it_is_upgraded(make_app, proxy, server):

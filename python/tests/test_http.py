@@ -171,7 +171,7 @@ def test_a_cancelled_call_ends_its_request_even_if_a_child_has_the_socket(serve,
     async def cancel():
         call = asyncio.ensure_future(client.aio.call(METHOD, {}))
         await asyncio.to_thread(eventually, lambda: server.heads)
-        (connection,) = client.aio._carillon_connections[os.getpid()]._failover.current._pool._streams
+        (connection,) = client.aio._carillon_links[os.getpid()].connection._failover.current._pool._streams
         cleanup.enter_context(connection.transport.get_extra_info("socket").dup())  # as a fork does
         call.cancel()
 

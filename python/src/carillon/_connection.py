@@ -76,12 +76,13 @@ class Connection:
         *,
         idempotent: bool = True,
         timeout: float | None = None,
+        backs_off: bool = True,
         on_retry: Callable[[CarillonError, bool], None] | None = None,
     ) -> Message:
         """Calls a method, such as "JobService/GetJob", until it succeeds, may not be repeated or times out. Raises CarillonError.
 
         on_retry may change the request, or end the call by raising an exception. Its second argument says whether another address has
-        yet to be tried.
+        yet to be tried. Without backs_off, the call is repeated only at such an address.
         """
         wait = parse_duration(request.get("wait", "0s"))
         deadline = time.monotonic() + (wait + self.timeout if timeout is None else timeout)
@@ -112,7 +113,7 @@ class Connection:
                 raise failure
             moves_on = isinstance(failure, Abandoned) or (suggests_failover(failure) and tries < node_count)
             delay = 0 if moves_on else _delay(tries, failure, deadline)
-            if time.monotonic() + delay >= deadline or not (moves_on or self.budget.allows(failure)):
+            if time.monotonic() + delay >= deadline or not (moves_on or (backs_off and self.budget.allows(failure))):
                 raise failure
             if wait:  # Only an outage may use up the time limit, not a second wait. The caller polls again.
                 request["wait"], wait = "0s", 0

@@ -27,9 +27,13 @@ def create_request(spec: Message, idempotency_key: str | None, create_before: da
     return {"job": with_trace(spec), "idempotencyKey": idempotency_key or new_key(), **deadline}
 
 
+def created_nothing(error: CarillonError) -> bool:
+    return error.not_applied or (error.code in _REFUSALS and not error.retryable)
+
+
 def with_identity(error: CarillonError, request: Message) -> CarillonError:
     """Returns the error of a create, with what finds its job if the outcome is unknown."""
-    if error.not_applied or (error.code in _REFUSALS and not error.retryable):
+    if created_nothing(error):
         return error
     named = copy.copy(error)  # The items of a batch can share one error.
     named.job_id, named.idempotency_key = request["job"].get("id"), request["idempotencyKey"]
@@ -70,7 +74,7 @@ async def create_many(connection: Connection, requests: list[Message]) -> list[M
     """Returns a receipt or an error for each request. The client's timeout applies to each batch, and an outage ends the work."""
     results: list[Message | CarillonError] = []
     failed: set[SequenceId] = set()
-    for batch in batches(requests, _size, _MAX_BATCH_BYTES):
+    for batch in batches(requests, size_of, _MAX_BATCH_BYTES):
         results += await _create_batch(connection, batch, failed)
         failed |= failed_sequences(batch, results[-len(batch) :])
         if isinstance(last := results[-1], CarillonError) and last.retryable:
@@ -79,7 +83,8 @@ async def create_many(connection: Connection, requests: list[Message]) -> list[M
     return results
 
 
-def _size(request: Message) -> int:
+def size_of(request: Message) -> int:
+    """Estimates the bytes of a CreateJobRequest."""
     job = request["job"]
     return sum(len(part.get("payload", "")) + 512 for part in (job, *job.get("steps", ())))
 

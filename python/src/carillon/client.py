@@ -9,12 +9,13 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar
 
 from . import _background, _round_trip, _waiting
 from ._connection import Connection
 from ._creates import create_many, create_request, own_key_error, with_identity
 from ._journal_views import JournalEntry, Suspension
+from ._merging import Merger
 from ._results import result_of, state_of
 from ._schedule_sets import ScheduleSync
 from ._settings import ClientOptions, Settings
@@ -51,6 +52,13 @@ class _Job(Protocol[R_co]):
         """Clients do not call this. Type checkers infer the type of the result from it."""
 
 
+class _Link(NamedTuple):
+    """What one process needs to make calls."""
+
+    connection: Connection
+    merger: Merger
+
+
 @contextmanager
 def _naming_job(job_id: str) -> Iterator[None]:
     """Adds a job's id to the errors of the wait for its result."""
@@ -71,7 +79,7 @@ class AsyncClient:
 
     def __init__(self, addresses: str | Sequence[str] | None = None, **options: Unpack[ClientOptions]) -> None:
         self._carillon_settings = Settings(addresses, options)
-        self._carillon_connections: dict[int, Connection] = {}  # By process id, because a forked child cannot share its parent's.
+        self._carillon_links: dict[int, _Link] = {}  # By process id, because a forked child cannot share its parent's.
 
     async def __aenter__(self) -> Self:
         return self
@@ -81,17 +89,24 @@ class AsyncClient:
 
     async def close(self) -> None:
         """Closes the connections. A later call opens new ones."""
-        if connection := self._carillon_connections.pop(os.getpid(), None):
-            await _background.run_async(connection.close())
+        if link := self._carillon_links.pop(os.getpid(), None):
+            await _background.run_async(link.connection.close())
 
     async def enqueue(self, job: _Job[R]) -> JobHandle[R]:
-        """Returns when the job is stored durably. If the outcome is unknown, the CarillonError has the job's id and idempotency key."""
+        """Returns when the job is stored durably. If the outcome is unknown, the CarillonError has the job's id and idempotency key.
+
+        Concurrent calls share requests, but each has its own outcome and time limit.
+        """
         return await self._carillon_create(job, {})
 
     async def _carillon_create(self, job: _Job[R], fields: Message) -> JobHandle[R]:
         request = {**create_request(job.spec, job.idempotency_key, job.create_before), **fields}
+
+        async def create() -> Message:
+            return await self._carillon_link().merger.create(request)
+
         try:
-            receipt = await self._carillon_run(lambda connection: connection.call("JobService/CreateJob", request))
+            receipt = await _background.run_async(create())
         except CarillonError as error:
             raise with_identity(error, request) from error.__cause__
         if refusal := own_key_error(receipt):
@@ -195,11 +210,16 @@ class AsyncClient:
 
     async def _carillon_run(self, operation: Callable[[Connection], Awaitable[R]]) -> R:
         async def run() -> R:
-            if os.getpid() not in self._carillon_connections:
-                self._carillon_connections[os.getpid()] = Connection(self._carillon_settings)
-            return await operation(self._carillon_connections[os.getpid()])
+            return await operation(self._carillon_link().connection)
 
         return await _background.run_async(run())
+
+    def _carillon_link(self) -> _Link:
+        """Is called on the clients' event loop."""
+        if not (link := self._carillon_links.get(os.getpid())):
+            connection = Connection(self._carillon_settings)
+            link = self._carillon_links[os.getpid()] = _Link(connection, Merger(connection))
+        return link
 
 
 class Client:

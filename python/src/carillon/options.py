@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -211,6 +212,7 @@ def to_message(fields: dict[str, Any]) -> Message:
     return {_camel_case(name): duration(name, value) if name in _DURATIONS else value for name, value in fields.items()}
 
 
+@functools.cache
 def _camel_case(name: str) -> str:
     return name[0] + name.title().replace("_", "")[1:]
 

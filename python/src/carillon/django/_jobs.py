@@ -6,6 +6,7 @@ The payload is a JSON object of the keyword arguments, as for any task, with the
 from __future__ import annotations
 
 import bisect
+import functools
 import json
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -41,6 +42,8 @@ PER_CALL = {
 _PRIORITY_BOUNDS = (-99, -49, -19, -4, 0, 1, 5, 20, 50)
 """The lowest Django priority of each of the levels 1 to 9. The ranges are narrow near 0, where most priorities are."""
 
+_signature_of = functools.lru_cache(maxsize=4096)(signature_of)
+
 
 def options(**options: Unpack[Options]) -> Callable[[T], T]:
     """Gives a Django task options such as retry and attempt_timeout. Write it above or below @task. Other backends ignore it."""
@@ -62,15 +65,16 @@ def check_options(options: Options, refused: Mapping[str, str]) -> None:
 
 def check_arguments(task: Task, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
     """Raises TypeError if the task cannot be called so. It is an UnknownArgument if a newer version of the task might accept the call."""
-    signature, context = signature_of(task.func), [None] if task.takes_context else []
-    checks: list[tuple[Callable[..., object], type[TypeError]]] = [(signature.bind_partial, UnknownArgument)]
-    if not hasattr(task.func, "__wrapped__"):  # A decorator may supply the missing arguments.
-        checks.append((signature.bind, TypeError))
-    for bind, kind in checks:
+    signature, context = _signature_of(task.func), [None] if task.takes_context else []
+    try:
+        # A decorator may supply the missing arguments.
+        (signature.bind_partial if hasattr(task.func, "__wrapped__") else signature.bind)(*context, *args, **kwargs)
+    except TypeError as error:
         try:
-            bind(*context, *args, **kwargs)
-        except TypeError as error:
-            raise kind(f"the arguments do not fit task {task.module_path}: {error}") from None
+            signature.bind_partial(*context, *args, **kwargs)
+        except TypeError as surplus:
+            raise UnknownArgument(f"the arguments do not fit task {task.module_path}: {surplus}") from None
+        raise TypeError(f"the arguments do not fit task {task.module_path}: {error}") from None
 
 
 def new_result_id(app: App, task: Task) -> str:

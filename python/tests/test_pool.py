@@ -126,48 +126,6 @@ def test_an_app_may_patch_the_standard_library_with_gevent(app, start_pool, tmp_
     assert app.job("delegate").enqueue().result(HANG) == ["delegate", 3]
 
 
-def test_prefetched_jobs_do_not_stay_behind_a_slow_task(app, proxy, work_behind, pids, tmp_path):
-    claims, behind = [], []
-
-    def make_one_slow(call):
-        reply = call.forward()
-        claims.append(call.body.get("claim", call.body).get("maxExecutions", 0))
-        ids = [lease["jobId"] for lease in reply.body.get("claim", reply.body).get("leases", ())]
-        if len(ids) > 1 and len(claims) > 10 and not behind:
-            (tmp_path / ids[0]).touch()
-            behind.extend(map(app.client.handle, ids[1:]))
-        return reply
-
-    app.enqueue_many([app.job("wait_if_marked", retry=TWO_ATTEMPTS)] * 100)
-    proxy.intercept = make_one_slow
-    work_behind(proxy, max_prefetch=3)
-    pids("waits for end")
-    eventually(lambda: {job.state() for job in behind} == {"ready"})
-    (tmp_path / "end").touch()
-    for job in behind:
-        job.result(HANG)
-    assert max(claims) <= 1 + 3
-
-
-@pytest.mark.parametrize("last", [{"retry": ONE_ATTEMPT}, {"at_most_once": True}, {"retry": carillon.Retry(max_lost=1)}])
-def test_last_attempts_are_not_prefetched(app, proxy, work_behind, last):
-    last_ids = {job.id for job in app.enqueue_many([app.job("pid", priority=0, **last)] * 60)}
-    jobs = [*app.enqueue_many([app.job("pid", priority=9)] * 60), *map(app.client.handle, last_ids)]
-    sizes = []
-
-    def note_sizes(call):
-        reply = call.forward()
-        if any(lease["jobId"] in last_ids for lease in reply.body.get("claim", reply.body).get("leases", ())):
-            sizes.append(call.body.get("claim", call.body)["maxExecutions"])
-        return reply
-
-    proxy.intercept = note_sizes
-    work_behind(proxy)
-    for job in jobs:
-        job.result(HANG)
-    assert set(sizes[1:]) == {1}  # The first claim that got one could not know.
-
-
 def test_a_signal_for_every_process_stops_gracefully(app, start_pool, pids, log, tmp_path):
     worker = start_pool("2", "--grace=3600")
     finishing, hanging = app.enqueue_many(app.job("wait_for", {"name": name}) for name in ("end", "never"))

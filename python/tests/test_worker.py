@@ -440,7 +440,7 @@ def test_the_limits_of_a_worker_with_two_processes(app, name, valid, invalid):
 
 
 @pytest.mark.parametrize(
-    "options", [{"concurrency": 0}, {"concurrency": 100_001}, {"lease": 0.9}, {"queues": []}, {"grace": -1}, {"max_prefetch": 1}]
+    "options", [{"concurrency": 0}, {"concurrency": 100_001}, {"lease": 0.9}, {"queues": []}, {"grace": -1}, {"max_prefetch": -1}]
 )
 def test_an_invalid_setting_is_named(app, options):
     app.task(sys.getrecursionlimit)

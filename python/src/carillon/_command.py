@@ -33,7 +33,7 @@ _OPTIONS: dict[str, tuple[dict[str, Any], str]] = {
     ),
     "max_tasks_per_process": (_COUNT, "replace a process after this many tasks"),
     "max_memory_per_process": ({"metavar": "SIZE"}, "replace a process that uses more after a task, such as 500MiB"),
-    "max_prefetch": (_COUNT, "how many jobs may wait for a process while tasks are short (default: 250)"),
+    "max_prefetch": (_COUNT, "at most how many claimed jobs wait for a slot while tasks are short; 0: none (default: 250)"),
     "kill_after": (_SECONDS, "how long an interrupted task has to clean up before its process is killed (default: 5)"),
     "lease": (_SECONDS, "the lease duration (default: each job's own)"),
     "grace": (_SECONDS, "how long tasks may run after a signal (default: 20)"),

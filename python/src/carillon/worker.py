@@ -29,6 +29,7 @@ from .app import App
 log = logging.getLogger("carillon.worker")
 
 _MAX_PROCESSES = 1024
+_DEFAULT_MAX_PREFETCH = 250
 _DEFAULT_KILL_AFTER = 5.0
 _MAX_KILL_AFTER = 600
 
@@ -42,7 +43,7 @@ class Worker:
         the modules that declare the app and its tasks.
     max_tasks_per_process: replaces a process after this many tasks.
     max_memory_per_process: replaces a process whose resident memory exceeds this after a task. In bytes, or such as "500MiB".
-    max_prefetch: how many claimed jobs may wait for a process while tasks are short. Default: 250.
+    max_prefetch: at most how many claimed jobs wait for a slot while tasks are short, up to 1,000. 0 turns that off. Default: 250.
     kill_after: how long a task in a process has to clean up after Interrupted is raised in it, up to 10 minutes. Its process is then
         killed. Default: 5 seconds.
     lease: how long the worker may go without a heartbeat before it loses a job. Default: each job's own lease.
@@ -87,8 +88,8 @@ class Worker:
         if not 1 <= len(self.queues) <= 64:
             raise ValueError(f"a worker needs 1 to 64 queues, but has {len(self.queues)}")
         slots = _slots(concurrency, processes)
-        if processes is None and (max_tasks_per_process, max_memory_per_process, max_prefetch) != (None, None, None):
-            raise ValueError("max_tasks_per_process, max_memory_per_process and max_prefetch need processes")
+        if processes is None and (max_tasks_per_process, max_memory_per_process) != (None, None):
+            raise ValueError("max_tasks_per_process and max_memory_per_process need processes")
         if processes is None and kill_after is not None:
             raise ValueError("kill_after needs processes, because a thread cannot be killed")
         if stuck_after is not None and not seconds("stuck_after", stuck_after):
@@ -112,12 +113,11 @@ class Worker:
             app.client.aio._carillon_settings,
             claim,
             slots,
+            _DEFAULT_MAX_PREFETCH if max_prefetch is None else _count("max_prefetch", max_prefetch, 0, 1000),
             seconds("grace", grace),
             stuck_after=None if stuck_after is None else seconds("stuck_after", stuck_after),
             max_stuck=math.inf if max_stuck == -1 else slots if max_stuck is None else _count("max_stuck", max_stuck, 1, slots),
-            pool=None
-            if processes is None
-            else _pool(max_tasks_per_process, max_memory_per_process, max_prefetch, kill_after, capture_logs),
+            pool=None if processes is None else _pool(max_tasks_per_process, max_memory_per_process, kill_after, capture_logs),
             health_address=_health.parse_address(health_address),
             blocked_after=_health.BLOCKED_AFTER,
         )
@@ -309,15 +309,12 @@ def _slots(concurrency: int | None, processes: int | str | None) -> int:
     return _count("processes", processes, 1, _MAX_PROCESSES)
 
 
-def _pool(
-    max_tasks: int | None, max_memory: int | str | None, max_prefetch: int | None, kill_after: Duration | None, capture_logs: bool
-) -> PoolConfig:
+def _pool(max_tasks: int | None, max_memory: int | str | None, kill_after: Duration | None, capture_logs: bool) -> PoolConfig:
     if kill_after is not None and seconds("kill_after", kill_after) > _MAX_KILL_AFTER:
         raise ValueError(f"kill_after must be at most 10 minutes, but is {kill_after}")
     return PoolConfig(
         max_tasks=math.inf if max_tasks is None else _count("max_tasks_per_process", max_tasks, 1, 10**9),
         max_memory=math.inf if max_memory is None else _resources.memory_limit("max_memory_per_process", max_memory),
-        max_prefetch=250 if max_prefetch is None else _count("max_prefetch", max_prefetch, 0, 1000),
         kill_after=_DEFAULT_KILL_AFTER if kill_after is None else seconds("kill_after", kill_after),
         capture_logs=capture_logs,
         interpreter_flags=subprocess._args_from_interpreter_flags(),  # type: ignore[attr-defined]  # such as -O, as in multiprocessing

@@ -44,7 +44,6 @@ class PoolConfig:
     max_tasks: float
     max_memory: float
     """In bytes. Like max_tasks, it may be infinite."""
-    max_prefetch: int
     kill_after: float
     capture_logs: bool
     interpreter_flags: list[str]
@@ -60,6 +59,7 @@ class Config:
     claim: Message
     """The fields that all claims share."""
     concurrency: int
+    max_prefetch: int
     grace: float
     stuck_after: float | None
     max_stuck: float

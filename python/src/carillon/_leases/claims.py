@@ -7,31 +7,46 @@ import contextlib
 import logging
 import math
 import time
+from typing import Any
 
 from .._connection import TRY_TIMEOUT, Connection, backoff, item_results
-from .._node import ServerTooOld, TLSError
+from .._node import Node, ServerTooOld, TLSError
+from .._settings import Settings
 from .._wire import Message, new_key, parse_duration
 from ..errors import CarillonError
 from .channel import Config
+from .prefetch import Demand, Prefetch
 from .reporter import Reporter
 
 log = logging.getLogger("carillon.worker")
 
+_CLAIM, _EXCHANGE = "WorkerService/Claim", "ExchangeService/Exchange"
 _WAIT = "30s"
-_HOLD = 0.05
-"""How many seconds an outcome waits for an exchange."""
-_PREFETCH_HOLD = 0.25
-"""The same while jobs are prefetched, which makes exchanges less frequent."""
+_HOLD_ROUND_TRIPS, _MIN_HOLD, _MAX_HOLD = 4, 0.05, 0.25
+"""How long an outcome waits for an exchange, in round trips and in seconds. The previous exchange may just have been sent."""
 _RECOVERY_TIMEOUT = 5.0
 _FAILURE_LOG_INTERVAL = 60.0
 _DENIALS = ("unauthenticated", "permission_denied")
 _FINAL = (*_DENIALS, "invalid_argument", "not_found", "failed_precondition", "unimplemented")
 
 
+class WorkerConnection(Connection):
+    """Notes when a claim is first sent, which may be long after the call: a node is chosen, and its version checked, before that."""
+
+    def __init__(self, settings: Settings) -> None:
+        super().__init__(settings, for_worker=True)
+        self.claim_sent = math.inf
+
+    async def _try(self, node: Node, method: str, *args: Any, **kwargs: Any) -> Message:
+        if method in (_CLAIM, _EXCHANGE):
+            self.claim_sent = min(self.claim_sent, time.monotonic())
+        return await super()._try(node, method, *args, **kwargs)
+
+
 class Claims:
     """A claim keeps its id until it has a response, so that a lost response loses no leases."""
 
-    def __init__(self, connection: Connection, config: Config, reporter: Reporter) -> None:
+    def __init__(self, connection: WorkerConnection, config: Config, reporter: Reporter, prefetch: Prefetch) -> None:
         self.linger = 0.0
         """How many seconds free slots should wait for the others, so that short tasks share one exchange."""
         self.problem: str | None = None
@@ -39,27 +54,34 @@ class Claims:
         self._connection = connection
         self._config = config
         self._reporter = reporter
+        self._prefetch = prefetch
         self._unanswered: Message | None = None
         self._exchanges_resume = self._failure_logged = -math.inf
         self._has_tried = False
 
-    async def claim(self, count: int, *, prefetches: bool) -> tuple[Message, float]:
+    async def claim(self, demand: Demand) -> tuple[Message, float]:
         """Returns a ClaimResponse, and the earliest start of its leases. It raises CarillonError only if no retry can succeed."""
-        request = self._unanswered = {**self._config.claim, "claimId": new_key(), "maxExecutions": min(count, 1000), "firstTry": True}
-        began = time.monotonic()
+        request = self._unanswered = {**self._config.claim, "claimId": new_key(), "maxExecutions": sum(demand), "firstTry": True}
+        if demand.prefetch:
+            request["prefetch"] = demand.prefetch
+        self._connection.claim_sent = math.inf
         response = await self._exchange(request) if self.linger else None
-        round_trip = time.monotonic() - began
         if response is None:
-            self.stop_exchanging()
-            response = await self._poll(request, "0s" if prefetches else _WAIT)  # Jobs that arrive later may be slow.
+            if not (demand.prefetch and request["firstTry"]):  # The next exchange may be a long time away.
+                self.stop_exchanging()
+            response = await self._poll(request, "0s" if demand.prefetch else _WAIT)
         self._unanswered = None
-        if response.get("suggestExchange") and time.monotonic() >= self._exchanges_resume:
-            self.linger = min(max(round_trip, 0.001), 0.02)
-            self._reporter.hold(_PREFETCH_HOLD if prefetches else _HOLD)
+        began, now = self._connection.claim_sent, time.monotonic()
+        has_backlog = response.get("suggestExchange", False)
+        is_prompt = request["firstTry"] and "waited" not in response
+        self._prefetch.observe(now - began if has_backlog and is_prompt else None, now)
+        self._prefetch.is_active = len(response.get("leases", ())) > demand.free_slots
+        if has_backlog and now >= self._exchanges_resume:
+            self.linger = min(max(self._prefetch.round_trip, 0.001), 0.02)
+            self._reporter.hold(min(max(_HOLD_ROUND_TRIPS * self._prefetch.round_trip, _MIN_HOLD), _MAX_HOLD))
         else:
             self.stop_exchanging()
-        waited = parse_duration(response["waited"]) if "waited" in response else 0
-        return response, began + waited
+        return response, began + parse_duration(response.get("waited", "0s"))
 
     def stop_exchanging(self) -> None:
         self.linger = 0
@@ -70,7 +92,7 @@ class Claims:
         if self._unanswered:
             request = {**self._unanswered, "firstTry": False, "wait": "0s"}
             with contextlib.suppress(CarillonError):
-                return list((await self._connection.call("WorkerService/Claim", request, timeout=_RECOVERY_TIMEOUT)).get("leases", []))
+                return list((await self._connection.call(_CLAIM, request, timeout=_RECOVERY_TIMEOUT)).get("leases", []))
         return []
 
     async def _exchange(self, request: Message) -> Message | None:
@@ -84,7 +106,7 @@ class Claims:
         response: Message = {}
         try:
             exchange = {"items": [completion.item for completion in batch], "claim": request}
-            response = await self._connection.call("ExchangeService/Exchange", exchange, timeout=TRY_TIMEOUT, on_retry=give_up)
+            response = await self._connection.call(_EXCHANGE, exchange, timeout=TRY_TIMEOUT, on_retry=give_up)
         except CarillonError as error:  # A proxy may refuse the call itself.
             self._exchanges_resume = time.monotonic() + (1 if error.retryable else 60)
         finally:
@@ -111,7 +133,7 @@ class Claims:
         while True:
             is_first, self._has_tried = not self._has_tried, True
             try:
-                response = await self._connection.call("WorkerService/Claim", request, on_retry=failed)
+                response = await self._connection.call(_CLAIM, request, on_retry=failed)
                 break
             except CarillonError as error:
                 may_get_new_token = error.code in _DENIALS and self._config.settings.token() is not None

@@ -22,6 +22,8 @@ TIMED_OUT = "attempt timed out"
 UNSTARTED: Message = {"released": {"unstarted": True}}
 """The outcome of a task that was never called."""
 
+_PREFETCH_ALLOWANCE = 1.0
+"""The seconds by which the server postpones the timeout of a prefetched lease."""
 _MAX_ERROR_BYTES = 4096
 _MAX_LINE_BYTES = 4096
 _HEAD_BYTES = 16 << 10
@@ -78,7 +80,7 @@ class Log:
 class Lease:
     """Exists from a claim until the outcome has been delivered or given up. Times are those of time.monotonic."""
 
-    def __init__(self, number: int, granted: Message, began: float = math.inf) -> None:
+    def __init__(self, number: int, granted: Message, began: float = math.inf, is_prefetched: bool = False) -> None:
         """began is the earliest time at which the server can have granted the lease."""
         now = time.monotonic()
         self.number = number
@@ -90,17 +92,15 @@ class Lease:
         self.interval = self.length / 3
         self.renewed = min(began, now)
         self.timeout = parse_duration(granted["attemptTimeout"]) if "attemptTimeout" in granted else math.inf
-        self.attempt_deadline = now + self.timeout
+        server_timeout = self.timeout + _PREFETCH_ALLOWANCE if is_prefetched else self.timeout
+        self.attempt_deadline = now + server_timeout
         # The server ends the lease at the timeout unless a heartbeat has arrived by then. Short tasks need none.
-        self.next_heartbeat = self.renewed + min(self.interval, self.timeout / 4)
-        self.confirm_after = self.renewed + min(self.length, self.timeout) / 2
+        self.next_heartbeat = self.renewed + min(self.interval, server_timeout / 4)
+        self.confirm_after = self.renewed + min(self.length, server_timeout) / 2
         """From then on, no work begins without another heartbeat."""
         self.has_timed_out = self.is_reported = self.is_settled = False
         self.asks_for_restart = False
         """Whether the outcome lets a task that was called start again without having failed."""
-        self.at_most_once: bool = granted.get("atMostOnce", False)
-        self.is_last_chance: bool = granted.get("lastChance", False)
-        """Whether losing the lease would make the job a dead letter."""
         self.awaited_results = 0
         """For how many results of other jobs the task is waiting."""
         self._timer: asyncio.TimerHandle | None = None
@@ -116,7 +116,7 @@ class Lease:
         self._queue: str = granted.get("queue", "")
         self._attempt: int = granted.get("attempt", 1)
         attempts_left = granted.get("maxAttempts", math.inf) - self._attempt + granted.get("uncountedAttempts", 0)
-        self._is_last: bool = self.at_most_once or attempts_left <= 0
+        self._is_last: bool = granted.get("atMostOnce", False) or attempts_left <= 0
 
     def __str__(self) -> str:
         return f"task {self.kind} of job {self.job_id}"

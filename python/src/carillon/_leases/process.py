@@ -14,23 +14,24 @@ import time
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
-from .._connection import Connection
 from .._sources import TIMEOUT_TYPE, origin
 from .._wire import Message
 from ..errors import CarillonError, WorkerStuck
 from ..execution import Reason
 from .channel import Config, StartFailed, receive
-from .claims import Claims
+from .claims import Claims, WorkerConnection
 from .health import Health
 from .heartbeats import Heartbeats
 from .lease import UNSTARTED, Lease, failure
 from .lingering import Lingering
 from .parent import Parent
 from .pool import Pool
+from .prefetch import Demand, Prefetch
 from .reporter import Reporter
 from .runner import InWorker, Runner
 from .stalls import DeadlockWarning, StuckTasks, UpgradeWarning
 from .tasks import Tasks
+from .waiting import Waiting
 
 log = logging.getLogger("carillon.worker")
 
@@ -41,7 +42,7 @@ _DRAIN_TIMEOUT = 10.0
 _CHECKPOINT_WAIT = 5.0
 """For at most how many seconds an outcome waits for its attempt's last checkpoint to be stored."""
 _ORPHAN_TIMEOUT = 3.0
-"""For how many seconds the jobs of a pool are handed back after the worker has been killed."""
+"""For how many seconds outcomes are delivered and jobs handed back after the worker has been killed."""
 _CHECK_INTERVAL = 0.2
 _MAX_UNREPORTED = 1000
 """Claims pause while this many outcomes are waiting for the server."""
@@ -49,15 +50,16 @@ _MAX_UNREPORTED = 1000
 
 class _Manager:
     def __init__(self, config: Config, parent: Parent, tasks: Tasks) -> None:
-        connection = Connection(config.settings, for_worker=True)
+        connection = WorkerConnection(config.settings)
         self._config = config
         self._parent = parent
         self._tasks = tasks
         self._reporter = Reporter(connection, config.claim["worker"], tasks, self._settled)
         self._heartbeats = Heartbeats(connection, config.claim["worker"], tasks, self._interrupt, self._confirmed, parent.is_suspended)
-        self._claims = Claims(connection, config, self._reporter)
+        self._prefetch = Prefetch(config.max_prefetch)
+        self._claims = Claims(connection, config, self._reporter, self._prefetch)
         self._runner: Runner = (
-            Pool(config.concurrency, config.pool, self._handle, self._notify)
+            Pool(config.concurrency, config.pool, self._handle, self._dispatch)
             if config.pool
             else InWorker(config.concurrency, parent.send, self._handle)
         )
@@ -65,12 +67,13 @@ class _Manager:
         self._health = Health(parent, config.blocked_after)
         self._upgrades = UpgradeWarning()
         self._lingering = Lingering(self._runner.suspend)
-        self._has_backlog = False
         self._numbers = itertools.count()
-        self._running: dict[int, Lease] = {}  # including the prefetched and the unconfirmed
-        self._unconfirmed: dict[Lease, Message] = {}
+        self._running: dict[int, Lease] = {}  # including the waiting and the unconfirmed
+        self._waiting = Waiting(self._waited_too_long)
+        self._unconfirmed: dict[Lease, Message] = {}  # These have a slot.
         self._unreported: set[Lease] = set()
         self._stops = 0
+        self._has_ended = False
         self._error: Exception | None = None
         self._waiters: dict[asyncio.Future[None], Callable[[], object]] = {}
 
@@ -90,8 +93,8 @@ class _Manager:
         await asyncio.wait([claiming])
         await self._shut_down()
         await self._runner.wait_closed()
-        if self._parent.is_gone():
-            os._exit(0)
+        self._has_ended = True
+        self._notify()
         self._parent.send("exit", self._error)
         if isinstance(self._error, WorkerStuck):
             await self._parent.enforce_exit(self._error, self._config.may_kill_worker)
@@ -104,7 +107,9 @@ class _Manager:
     def _handle(self, message: tuple[Any, ...]) -> None:
         match message:
             case ("finish", number, outcome) if number in self._running:
+                self._prefetch.task_ended()
                 self._finish(self._running[number], outcome)
+                self._dispatch()
             case ("line", number, created, level, text) if number in self._running:
                 self._running[number].log.add(created, level, text)
             case ("checkpoint", number, data) if number in self._running:
@@ -121,6 +126,7 @@ class _Manager:
             case ("confirm", number, granted) if number in self._running:
                 self._running[number].cancel_timer()
                 self._start(self._running[number], granted)
+                self._dispatch()
             case ("timeout", number):
                 self._interrupt(self._running[number], "timeout")
             case ("record" | "started" | "report" | "sentry" | "untraced" | "killed", *_):
@@ -146,6 +152,7 @@ class _Manager:
             if not self._parent.is_suspended():
                 self._check_stuck()
             self._health.update(self._problem())
+            self._runner.report_starts()
             await asyncio.sleep(_CHECK_INTERVAL)
         await self._exit_as_orphan()
 
@@ -179,53 +186,72 @@ class _Manager:
             )
 
     async def _exit_as_orphan(self) -> None:
-        """A pool first shuts down without a grace period, so that prefetched jobs do not lose an attempt."""
-        if self._config.pool:
-            self._runner.drain()
+        """Shuts down without a grace period, so that finished jobs do not run again, and waiting ones need not wait for their leases."""
+        self._stops = 2
+        self._runner.drain()
+        for lease in list(self._running.values()):
+            self._interrupt(lease, "lease_lost")
+        self._runner.kill()
+        if not self._config.pool:  # The remaining tasks may have crashed the worker, so their leases must count as lost.
             for lease in list(self._running.values()):
-                self._interrupt(lease, "lease_lost")
-            self._runner.kill()
-            self._stops = 2
-            self._notify()
-            await asyncio.sleep(_ORPHAN_TIMEOUT)
+                self._vacate(lease)
+                self._heartbeats.leases.discard(lease)
+        self._notify()
+        await self._wait_until(lambda: self._has_ended, _ORPHAN_TIMEOUT)
         os._exit(0)
 
-    def _demand(self) -> int:
-        """Returns how many jobs to claim now. Prefetched jobs are replenished when half of them have started."""
-        ahead = self._runner.prefetch() if self._has_backlog else 0
-        count = self._runner.slots() + ahead - len(self._running)
-        return min(count, 1000) if count > ahead // 2 and len(self._unreported) < _MAX_UNREPORTED else 0
+    def _demand(self) -> Demand | None:
+        return self._prefetch.demand(self._runner.slots(), len(self._running)) if len(self._unreported) < _MAX_UNREPORTED else None
 
     async def _fill_slots(self) -> None:
         while True:
             await self._wait_until(self._demand)
-            if self._claims.linger and self._runner.lingers:
+            if self._claims.linger and self._runner.lingers and not self._prefetch.is_active:
                 await self._wait_until(lambda: not self._running, self._claims.linger)
             while self._parent.is_suspended():  # Every further lease would expire, and bring its job closer to being a dead letter.
                 await asyncio.sleep(0.2)
-            if not (count := self._demand()):
+            if not (demand := self._demand()):
                 continue
             try:
-                response, began = await self._claims.claim(count, prefetches=len(self._running) + count > self._runner.slots())
+                response, began = await self._claims.claim(demand)
             except CarillonError as error:
                 return self._fail(error)
-            self._has_backlog = len(response.get("leases", ())) == count
-            for granted in response.get("leases", ()):
-                self._accept(granted, began)
+            self._accept(response.get("leases", []), began, demand.free_slots)
             if response.get("heartbeatNow"):
                 self._heartbeats.expedite()
 
-    def _accept(self, granted: Message, began: float) -> None:
-        lease = Lease(next(self._numbers), granted, began)
-        self._running[lease.number] = lease
-        self._heartbeats.leases.add(lease)
-        self._start(lease, granted)
+    def _accept(self, leases: list[Message], began: float, free_slots: int) -> None:
+        deadline = time.monotonic() + self._prefetch.max_wait()
+        for index, granted in enumerate(leases):
+            lease = Lease(next(self._numbers), granted, began, is_prefetched=index >= free_slots)
+            self._running[lease.number] = lease
+            self._heartbeats.leases.add(lease)
+            if index < free_slots and self._idle_slots() >= 0:  # A pool may have lost a process meanwhile.
+                self._start(lease, granted)
+            else:
+                self._waiting.add(lease, granted, deadline)
+        self._dispatch()
         self._free_slots()
 
+    def _idle_slots(self) -> int:
+        return self._runner.slots() - len(self._running) + len(self._waiting)
+
+    def _dispatch(self) -> None:
+        """Starts waiting jobs. It is called whenever a slot may have become idle."""
+        while self._idle_slots() > 0 and (first := self._waiting.pop()):
+            self._start(*first)
+        if not self._waiting:  # The worker is not woken for each job of a backlog.
+            self._runner.report_starts()
+        self._notify()
+
+    def _waited_too_long(self, lease: Lease) -> None:
+        self._prefetch.reset()
+        self._finish(lease, UNSTARTED)
+
     def _start(self, lease: Lease, granted: Message) -> None:
-        """A lease that may have ended, or is about to, first waits for a heartbeat."""
+        """Is for a lease that counts as having a slot. If it may have ended, or is about to, it first waits for a heartbeat."""
         now = time.monotonic()
-        if lease.reason or self._stops or self._error:
+        if lease.reason or self._stops or self._error or self._idle_slots() < 0:
             self._finish(lease, UNSTARTED)
         elif now >= lease.confirm_after:
             self._unconfirmed[lease], lease.next_heartbeat = granted, -math.inf
@@ -236,6 +262,7 @@ class _Manager:
     def _confirmed(self, lease: Lease) -> None:
         if granted := self._unconfirmed.pop(lease, None):
             self._start(lease, granted)
+            self._dispatch()
 
     def _free_slots(self) -> None:
         """A worker without a free slot makes no claim, so it cannot know that no job needs one."""
@@ -244,24 +271,28 @@ class _Manager:
     def _interrupt(self, lease: Lease, reason: Reason) -> None:
         if lease.number in self._running and (lease.reason is None or reason == "timeout"):
             lease.reason, lease.has_timed_out = lease.reason or reason, reason == "timeout"
-            if self._unconfirmed.pop(lease, None):
+            if self._waiting.remove(lease):
                 return self._finish(lease, UNSTARTED)
+            if self._unconfirmed.pop(lease, None):
+                self._finish(lease, UNSTARTED)
+                return self._dispatch()
             self._stuck.interrupted(lease, reason, time.monotonic() + self._runner.stop_time)
             self._runner.interrupt(lease, reason)
 
     def _finish(self, lease: Lease, outcome: Message) -> None:
         """Reports even an attempt whose lease is lost. The server rejects that, but records it and stores its log."""
+        self._vacate(lease)
+        self._report(lease, outcome)
+
+    def _vacate(self, lease: Lease) -> None:
         self._running.pop(lease.number, None)
         self._lingering.update(lease, False)
         self._stuck.returned(lease)
         lease.cancel_timer()
-        self._report(lease, outcome)
 
     def _report(self, lease: Lease, outcome: Message) -> None:
         self._unreported.add(lease)
         item = lease.completion(outcome)
-        if lease.is_last_chance and "released" in item:  # A crash before the next exchange would make it a dead letter.
-            self._claims.stop_exchanging()
         if "waitForUpgrade" in item.get("failed", ()):
             self._upgrades.report(lease, item["failed"]["error"], time.monotonic())
         if lease.checkpoint and lease in self._heartbeats.leases:
@@ -293,9 +324,10 @@ class _Manager:
             return len(self._running) - len(self._stuck.leases)
 
         self._claims.stop_exchanging()
-        for lease in list(self._unconfirmed):
+        for lease in [*self._waiting, *self._unconfirmed]:
             self._interrupt(lease, "shutdown")
         self._runner.drain()
+        self._runner.report_starts()
         self._free_slots()
         recovery = self._tasks.start(self._release_interrupted_claim())
         if stoppable():

@@ -46,6 +46,7 @@ class Reporter:
         self._tasks = tasks
         self._settled = settled
         self._hold = 0.0
+        self._has_release = False
         self._fresh: list[Completion] = []
         # Retries are kept apart, so that no exchange waits for a shard that is known to be unavailable.
         self._retries: list[Completion] = []
@@ -53,13 +54,18 @@ class Reporter:
         self._in_flight = 0
 
     def report(self, lease: Lease, item: Message) -> None:
+        """A release does not wait for an exchange, because another worker could be running its job."""
         self._fresh.append(Completion(lease, item))
-        self._schedule()
+        if "released" in item and not self._has_release:
+            self._has_release = True
+            self._reschedule()
+        elif not self._timer:
+            self._schedule()
 
     def hold(self, seconds: float) -> None:
         """Sets how long outcomes wait for the next exchange."""
-        if seconds != self._hold:
-            self._hold = seconds
+        was_holding, self._hold = bool(self._hold), seconds
+        if was_holding != bool(seconds):
             self._reschedule()
 
     def take(self) -> list[Completion]:
@@ -91,10 +97,11 @@ class Reporter:
 
     def _schedule(self) -> None:
         if (self._fresh or self._retries) and not self._timer and self._in_flight < _MAX_IN_FLIGHT:
-            self._timer = asyncio.get_running_loop().call_later(self._hold or _LINGER, self._flush)
+            delay = self._hold if self._hold and not self._has_release else _LINGER
+            self._timer = asyncio.get_running_loop().call_later(delay, self._flush)
 
     def _flush(self) -> None:
-        self._timer = None
+        self._timer, self._has_release = None, False
         for waiting in (self._fresh, self._retries):
             if batch := next(batches(waiting, Completion.size, _MAX_BATCH_BYTES), None):
                 del waiting[: len(batch)]

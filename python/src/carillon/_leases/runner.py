@@ -27,7 +27,8 @@ class Runner(abc.ABC):
         """Returns how many tasks can run at present."""
 
     @abc.abstractmethod
-    def start(self, lease: Lease, granted: Message) -> None: ...
+    def start(self, lease: Lease, granted: Message) -> None:
+        """Is called only while a slot is free."""
 
     @abc.abstractmethod
     def interrupt(self, lease: Lease, reason: Reason) -> None: ...
@@ -40,12 +41,12 @@ class Runner(abc.ABC):
         """Reports whether all its processes have failed to start."""
         return False
 
-    def prefetch(self) -> int:
-        """Returns how many further jobs it could start soon."""
-        return 0
+    def report_starts(self) -> None:
+        """Updates the worker's count of attempts, unless the worker starts them itself."""
+        return
 
     def drain(self) -> None:
-        """Releases the jobs that have not started, and lets each process exit after its task."""
+        """Lets each process exit after its task."""
         return
 
     async def wait_closed(self) -> None:

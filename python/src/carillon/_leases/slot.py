@@ -42,7 +42,10 @@ class State(enum.Enum):
 
 
 class Slot:
-    """Passes the messages of attempts to handle, and calls changed when it has become idle or has lost its process."""
+    """Passes the messages of attempts to handle, and calls changed when it has become idle or has lost its process.
+
+    changed comes before the attempt's "finish", which may start the next job.
+    """
 
     _process: TaskProcess  # except while ABSENT
     lease: Lease  # while BUSY or INTERRUPTED
@@ -105,6 +108,7 @@ class Slot:
         ending = self._process.close()
         state, self.state = self.state, State.ABSENT
         self._after(0, self._spawn)
+        self._changed(self)
         if state is State.STARTING or (not self._tasks and time.monotonic() - self._ready_time < _MIN_LIFETIME):
             self._start_failed(self._start_error or f"it {ending}\n{self._process.stack}".strip())
         else:
@@ -113,7 +117,6 @@ class Slot:
                 log.warning("the idle task process %d %s", self._process.pid, ending)
             elif state is not State.EXITING:
                 self._handle(("finish", self.lease.number, self._outcome or self._outcome_of_death(ending)))
-        self._changed(self)
 
     def _outcome_of_death(self, ending: str) -> Message:
         if self._process.has_unread_input and not self.lease.reason:  # It died before the task began.
@@ -183,8 +186,9 @@ class Slot:
             log.info("replacing the task process %d, which uses %d MiB after %s", self._process.pid, memory >> 20, self.lease)
         if memory > self._config.max_memory or self._tasks >= self._config.max_tasks or self._is_closed:
             self._retire()
-        self._handle(("finish", self.lease.number, outcome))
+        number = self.lease.number
         self._changed(self)
+        self._handle(("finish", number, outcome))
 
     def _retire(self) -> None:
         self.state = State.EXITING

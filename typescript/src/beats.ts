@@ -1,4 +1,5 @@
 import { durationMs } from "@bufbuild/protobuf/wkt";
+import { Alarm } from "./alarm.js";
 import { Interrupted } from "./attempt-errors.js";
 import { CarillonError, mayRepeat } from "./errors.js";
 import type { ExecutionDelivery } from "./execution.js";
@@ -34,8 +35,7 @@ export class Beats {
   readonly #listener: Listener;
   /** When the next beat of each is due, on the clock of performance.now. */
   readonly #next = new Map<ExecutionDelivery, number>();
-  #timer: ReturnType<typeof setTimeout> | undefined;
-  #timerAt = Infinity;
+  readonly #alarm = new Alarm(() => this.#beatDue());
   /** When the next call goes that is made for new progress, or went: one for all that have some. */
   #progress = 0;
   /** Those whose last beat had no answer, because a node or their shard is away. */
@@ -48,7 +48,7 @@ export class Beats {
     this.#listener = listener;
     this.#worker = worker;
     this.#work = work;
-    work.addEventListener("abort", () => clearTimeout(this.#timer));
+    work.addEventListener("abort", () => this.#alarm.stop());
   }
 
   /** Takes the earliest time at which the server can have granted the lease. */
@@ -59,6 +59,11 @@ export class Beats {
     e.confirmAfter = grantedAt + Math.min(e.leaseMs, timeoutMs) / 2;
     this.#next.set(e, at);
     this.#arm(at);
+  }
+
+  /** Tells the server in time that the worker enforces a timeout which starts now. Earlier heartbeats have not said so. */
+  timeoutStarted(e: ExecutionDelivery, timeoutMs: number): void {
+    this.#expedite(e, performance.now() + timeoutMs / 4);
   }
 
   /** Stops renewing a lease, and reports whether it was being renewed. */
@@ -109,17 +114,11 @@ export class Beats {
     return this.#flushed;
   }
 
-  /** Makes the timer fire by a time. It is never postponed, so that a short job costs no timer. */
   #arm(at = Math.min(...this.#next.values())): void {
-    if (at < this.#timerAt && !this.#work.aborted) {
-      clearTimeout(this.#timer);
-      this.#timerAt = at;
-      this.#timer = setTimeout(() => this.#beatDue(), Math.max(0, at - performance.now()));
-    }
+    this.#alarm.ringBy(at);
   }
 
   #beatDue(): void {
-    this.#timerAt = Infinity;
     const now = performance.now();
     const due: ExecutionDelivery[] = [];
     for (const [e, at] of this.#next) {

@@ -5,12 +5,12 @@ import { isFinal, ServerTooOld } from "./errors.js";
 import type { Exchanger } from "./exchange.js";
 import type { ExecutionDelivery } from "./execution.js";
 import type { ClaimResponse, Lease } from "./gen/carillon/v1/worker_service_pb.js";
-import type { Platform } from "./platform.js";
-import { Prefetch } from "./prefetch.js";
+import type { Platform, PrefetchTerms } from "./platform.js";
+import type { Prefetch } from "./prefetch.js";
 import { newKey, retryingKey, tryMs } from "./retry.js";
 import { homeKey } from "./spread.js";
 import { StallDetector } from "./stall.js";
-import { backoff, proxySafeWaitMs, sleep } from "./time.js";
+import { backoff, durationFromMs, proxySafeWaitMs, sleep } from "./time.js";
 import type { WorkerSetup } from "./worker-setup.js";
 
 /** How long a busy worker waits for more slots to become free, so that it does not claim for them one by one. */
@@ -41,8 +41,19 @@ interface Parts {
   exchanger: Exchanger;
   beats: Beats;
   slots: Slots;
+  prefetch: Prefetch;
   /** The node that the server has suggested for this worker. */
   home: { name: string };
+}
+
+/** A claim that has no response yet. Every try asks for the same. */
+interface Claim extends PrefetchTerms {
+  readonly id: string;
+  /** How many executions it asks for, including those for its free slots. */
+  readonly size: number;
+  /** When it was first sent. */
+  readonly sentAt: number;
+  tries: number;
 }
 
 /** The claim loop of one run. */
@@ -58,14 +69,14 @@ export class Claims {
   /** The latest error, until a claim succeeds. */
   #failure: unknown;
 
-  constructor(worker: WorkerSetup, { platform, exchanger, beats, slots, home }: Parts) {
+  constructor(worker: WorkerSetup, { platform, exchanger, beats, slots, prefetch, home }: Parts) {
     this.#worker = worker;
     this.#platform = platform;
     this.#exchanger = exchanger;
     this.#beats = beats;
     this.#slots = slots;
     this.#home = home;
-    this.#prefetch = new Prefetch(worker.config.prefetch);
+    this.#prefetch = prefetch;
   }
 
   /** Returns why the worker cannot claim. The loop is stuck if a claim outlasts all its timeouts, as when an interceptor never returns. */
@@ -79,41 +90,26 @@ export class Claims {
   /** Claims until `stop` is aborted. A claim whose response is lost keeps its id and its size until it has one. */
   async run(stop: AbortSignal): Promise<void> {
     const waitMs = Math.min(this.#worker.config.waitMs, proxySafeWaitMs);
-    let claim: { id: string; n: number; sentAt: number } | undefined;
+    let claim: Claim | undefined;
     for (let failures = 0; ;) {
       this.#progress.expectWithin(Infinity);
-      const free = await this.#capacity(stop);
+      claim ??= await this.#nextClaim(stop);
       if (stop.aborted) {
         this.#slots.track(this.#reclaim(claim)); // The grace begins now.
         return;
       }
-      claim ??= { id: newKey(), n: free, sentAt: performance.now() };
       this.#progress.expectWithin(waitMs + 6 * tryMs);
-      let repeated = failures > 0;
       try {
-        let answer: ClaimResponse | undefined;
-        if (this.#exchanger.hasCompletions) {
-          answer = await this.#exchanger.send(this.#worker.claimRequest(claim.id, !repeated, claim.n), stop, this.#claimContext());
-          repeated ||= answer === undefined;
-        }
-        if (answer === undefined) {
-          this.#exchanger.follow(false);
-          const context = this.#claimContext().set(retryingKey, this.#sayUnanswered);
-          // A long poll would hide that the server has been upgraded.
-          const pollMs = this.#failure instanceof ServerTooOld ? 0 : waitMs;
-          answer = await this.#worker.claim(claim.id, !repeated, claim.n, pollMs, stop, context);
-        }
-        this.#exchanger.follow(answer.suggestExchange);
+        const response = await this.#send(claim, waitMs, stop);
         this.#sayAnswered();
-        const grantedAt = Math.min(claim.sentAt + (answer.waited ? durationMs(answer.waited) : 0), performance.now());
+        const sent: Claim = claim;
         claim = undefined;
         failures = 0;
-        const claimed = answer.leases.map((lease) => this.#slots.accept(lease, grantedAt));
-        if (answer.heartbeatNow) {
-          this.#beats.hurry();
+        const starting = this.#slots.enqueue(this.#receive(sent, response));
+        // Synchronous handlers run one at a time, so claiming for each slot that they free would only make more jobs wait.
+        if (!this.#prefetch.isActive) {
+          await starting;
         }
-        this.#prefetch.observe(answer.leases);
-        await this.#slots.enqueue(this.#releaseLastChances(claimed));
       } catch (error) {
         if (stop.aborted) {
           this.#slots.track(this.#reclaim(claim)); // The grace begins now.
@@ -128,23 +124,71 @@ export class Claims {
     }
   }
 
-  /** Releases the last attempts that would have to wait for a slot, and returns the other executions. */
-  #releaseLastChances(claimed: ExecutionDelivery[]): ExecutionDelivery[] {
-    const free = this.#worker.config.concurrency - this.#slots.taken();
-    const kept: ExecutionDelivery[] = [];
-    for (const e of claimed) {
-      if (kept.length >= free && e.lease.lastChance) {
-        this.#exchanger.follow(false);
-        this.#slots.release(e);
-      } else {
-        kept.push(e);
-      }
-    }
-    return kept;
+  /** Returns a new claim when one is due, or when `stop` is aborted. */
+  async #nextClaim(stop: AbortSignal): Promise<Claim> {
+    do {
+      await this.#awaitCapacity(stop);
+    } while (!this.#mayClaim() && !stop.aborted); // A release may have just lowered the target.
+    const size = Math.min(this.#capacity(), maxExecutions);
+    const slots = Math.max(0, this.#worker.config.concurrency - this.#slots.taken());
+    return { id: newKey(), size, slots, maxWaitMs: this.#prefetch.maxWaitMs, sentAt: performance.now(), tries: 0 };
   }
 
-  #claimContext(): ContextValues {
-    return this.#platform.claimContext().set(homeKey, this.#home);
+  /** Sends a claim in an exchange if completions are held, and alone if there are none or the exchange fails. */
+  async #send(claim: Claim, waitMs: number, stop: AbortSignal): Promise<ClaimResponse> {
+    if (this.#exchanger.hasCompletions) {
+      const response = await this.#exchanger.send(this.#nextTry(claim), stop, this.#claimContext(claim));
+      if (response !== undefined) {
+        return response;
+      }
+    }
+    const prefetches = claim.size > claim.slots;
+    if (!prefetches || claim.tries > 0) {
+      this.#exchanger.follow(false);
+    }
+    // A long poll would hide that the server has been upgraded.
+    return this.#sendAlone(claim, prefetches || this.#failure instanceof ServerTooOld ? 0 : waitMs, stop);
+  }
+
+  /** Repeats the claim under its id until it has a response, for a while. */
+  #sendAlone(claim: Claim, waitMs: number, signal: AbortSignal): Promise<ClaimResponse> {
+    const request = { ...this.#nextTry(claim), wait: durationFromMs(waitMs) };
+    const contextValues = this.#claimContext(claim).set(retryingKey, (error, isFailover) => {
+      claim.tries++;
+      this.#sayUnanswered(error, isFailover);
+    });
+    return this.#worker.carillon.workers.claim(request, { signal, timeoutMs: waitMs + 3 * tryMs, contextValues });
+  }
+
+  /** Counts a try of a claim, and returns its request. */
+  #nextTry(claim: Claim) {
+    const { name: worker, queues, weights, leaseMs, claimBytes: maxBytes } = this.#worker.config;
+    const lease = leaseMs === undefined ? undefined : durationFromMs(leaseMs);
+    const { id: claimId, size: maxExecutions, slots } = claim;
+    const firstTry = claim.tries++ === 0;
+    return { worker, queues, weights, claimId, firstTry, maxExecutions, prefetch: maxExecutions - slots, maxBytes, lease };
+  }
+
+  #claimContext({ slots, maxWaitMs }: Claim): ContextValues {
+    return this.#platform.claimContext({ slots, maxWaitMs }).set(homeKey, this.#home);
+  }
+
+  /** Takes charge of the leases in a response, and learns from it. */
+  #receive(claim: Claim, { leases, waited, suggestExchange, heartbeatNow }: ClaimResponse): ExecutionDelivery[] {
+    const now = performance.now();
+    const grantedAt = Math.min(claim.sentAt + (waited ? durationMs(waited) : 0), now);
+    const claimed = leases.map((lease) => this.#slots.accept(lease, grantedAt));
+    const ageMs = claimed[0]?.guard.ageMs ?? 0;
+    const receivedAt = performance.now() - ageMs;
+    const prefetched = claimed.slice(claim.slots);
+    prefetched.forEach((e) => e.markPrefetched(receivedAt + claim.maxWaitMs));
+    this.#exchanger.follow(suggestExchange);
+    if (heartbeatNow) {
+      this.#beats.hurry();
+    }
+    const roundTripMs = suggestExchange && !waited && claim.tries === 1 ? receivedAt - claim.sentAt : undefined;
+    this.#prefetch.observe({ now, busyMs: this.#platform.busyMs(), roundTripMs, hasPrefetched: prefetched.length > 0 });
+    return claimed;
   }
 
   /** Logs the first failure of an outage, and the first that needs an upgrade of the server. */
@@ -168,32 +212,38 @@ export class Claims {
     }
   }
 
-  /** Waits until an execution may be claimed, then briefly for more capacity, and says how many may. */
-  async #capacity(stop: AbortSignal): Promise<number> {
-    const { concurrency } = this.#worker.config;
-    const prefetch = this.#prefetch.limit;
-    const free = () => concurrency + prefetch - this.#slots.taken();
-    const waitMs = Math.max(free() <= 0 ? gatherMs : 0, this.#exchanger.lingerMs);
-    while (free() <= 0 && !stop.aborted) {
-      await new Promise<void>((resolve) => this.#slots.onFreed(resolve));
+  /** Returns how many more executions the worker may hold. */
+  #capacity(): number {
+    return this.#worker.config.concurrency + this.#prefetch.target - this.#slots.taken();
+  }
+
+  /** A worker that is prefetching claims when half of its target is used up. Any other needs a free slot. */
+  #mayClaim(): boolean {
+    const { isActive, target } = this.#prefetch;
+    return this.#capacity() >= (isActive ? Math.max(1, target / 2) : target + 1);
+  }
+
+  /** Waits until a claim is due. Without prefetching, the first free slot briefly waits for the others. */
+  async #awaitCapacity(stop: AbortSignal): Promise<void> {
+    const lingerMs = Math.max(this.#mayClaim() ? 0 : gatherMs, this.#exchanger.lingerMs);
+    if (!this.#mayClaim() && !stop.aborted) {
+      await new Promise<void>((resolve) => this.#slots.onFreed(() => (this.#mayClaim() || stop.aborted) && resolve()));
     }
-    const isReady = () => free() >= concurrency + prefetch / 2 || stop.aborted;
-    if (waitMs > 0 && !isReady()) {
+    const isReady = () => this.#prefetch.isActive || this.#slots.taken() === 0 || stop.aborted;
+    if (lingerMs > 0 && !isReady()) {
       const ready = new AbortController();
       this.#slots.onFreed(() => isReady() && ready.abort());
-      await sleep(waitMs, ready.signal);
+      await sleep(lingerMs, ready.signal);
     }
-    return Math.min(free(), maxExecutions);
   }
 
   /** Asks for what the claim that the stop interrupted may have been granted, to give it back at once. */
-  async #reclaim(claim: { id: string; n: number } | undefined): Promise<void> {
-    if (claim === undefined) {
+  async #reclaim(claim: Claim | undefined): Promise<void> {
+    if (!claim?.tries) {
       return;
     }
     try {
-      const context = this.#claimContext().set(retryingKey, this.#sayUnanswered);
-      const { leases } = await this.#worker.claim(claim.id, false, claim.n, 0, AbortSignal.timeout(reclaimMs), context);
+      const { leases } = await this.#sendAlone(claim, 0, AbortSignal.timeout(reclaimMs));
       leases.forEach((lease) => this.#slots.release(this.#slots.accept(lease, performance.now())));
     } catch (error) {
       this.#worker.config.logger.warn("last claim not settled", { error });

@@ -37,8 +37,10 @@ export class Delivery<E extends ExecutionFields = ExecutionFields, J extends Jou
   /** The lines of the execution's log, even after middleware has replaced `execution.log`. */
   readonly log: LogLines;
   readonly control = new AbortController();
-  /** When the attempt times out, on the clock of performance.now. */
-  readonly timeoutAt: number | undefined;
+  /** When the attempt times out, on the clock of performance.now. A prefetched attempt has none until it starts. */
+  timeoutAt: number | undefined;
+  /** When a prefetched execution is released unless it has started, on the same clock. It is Infinity for any other. */
+  startBy = Infinity;
   /** The progress that the server does not have yet. */
   news: Uint8Array | undefined;
   /** Is called when `news` has been set. */
@@ -107,6 +109,15 @@ export class Delivery<E extends ExecutionFields = ExecutionFields, J extends Jou
   get logFields(): { execution: string; attempt: number; job: string; task: string } {
     const { headers, step } = this.execution;
     return { execution: this.id, attempt: this.attempt, job: this.lease.jobId, task: headers.handler || (step ?? "") };
+  }
+
+  get isPrefetched(): boolean {
+    return this.startBy < Infinity;
+  }
+
+  markPrefetched(startBy: number): void {
+    this.startBy = startBy;
+    this.timeoutAt = undefined;
   }
 
   get needsConfirmation(): boolean {

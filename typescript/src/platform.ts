@@ -23,11 +23,23 @@ export interface ProbedWorker {
   problem(): string | undefined;
 }
 
+/** Says which leases of a claim are prefetched, and for how long. */
+export interface PrefetchTerms {
+  /** The number of free slots. The leases after that many are prefetched. */
+  readonly slots: number;
+  /** A prefetched lease is released if its handler has not started this long after its arrival. */
+  readonly maxWaitMs: number;
+}
+
 /** Serves one run of a worker. */
 export interface Platform {
   readonly durable?: DurableRuntime;
+  /** Whether prefetched leases are released in time while the event loop is blocked. */
+  readonly canPrefetch: boolean;
   /** Returns the context for a claim, whose leases are then kept while the event loop is blocked. */
-  claimContext(): ContextValues;
+  claimContext(terms: PrefetchTerms): ContextValues;
+  /** Returns the total time for which the event loop has been busy, or an upper bound. */
+  busyMs(): number;
   /** Takes charge of a lease of the latest claim. */
   adopt(lease: Lease): GuardedLease;
   /** Lets the handler that was just started get as far as it can, before the next one might block the event loop. */
@@ -78,5 +90,13 @@ export function portablePlatform(logger: Logger, reason: string): Platform {
     }
     return unguarded;
   };
-  return { claimContext: createContextValues, adopt, pause: () => undefined, observe: (_, handler) => handler(), close() {} };
+  return {
+    canPrefetch: false,
+    claimContext: createContextValues,
+    busyMs: () => performance.now(),
+    adopt,
+    pause: () => undefined,
+    observe: (_, handler) => handler(),
+    close() {},
+  };
 }

@@ -1,4 +1,5 @@
 import { durationMs } from "@bufbuild/protobuf/wkt";
+import { Alarm } from "./alarm.js";
 import { Interrupted, TimedOut } from "./attempt-errors.js";
 import { Beats } from "./beats.js";
 import { Claims, type Slots } from "./claims.js";
@@ -15,6 +16,7 @@ import { LogSender } from "./log-sender.js";
 import { OutcomeLog } from "./outcome-log.js";
 import { publicText, released, succeeded, thrown, timedOut } from "./outcome.js";
 import type { Platform } from "./platform.js";
+import { Prefetch } from "./prefetch.js";
 import { Reports } from "./reports.js";
 import { ResultWaits } from "./result-waits.js";
 import { withSentryScopes } from "./sentry.js";
@@ -37,6 +39,7 @@ export class Run {
   readonly #work = new AbortController();
   readonly #beats: Beats;
   readonly #claims: Claims;
+  readonly #prefetch: Prefetch;
   readonly #reports: Reports;
   readonly #deadLetters: DeadLetters;
   readonly #journals: StoreContext;
@@ -47,6 +50,8 @@ export class Run {
   /** The claimed executions that have not started, and the loop that starts them while slots are free. */
   readonly #waiting = new Set<ExecutionDelivery>();
   #starting: Promise<void> | undefined;
+  /** Rings when a prefetched execution may have waited too long. */
+  readonly #overdue = new Alarm(() => this.#releaseOverdue());
   /** Those whose handlers run, and the reports in progress. */
   readonly #handling = new Set<ExecutionDelivery>();
   readonly #unsettled = new Set<Promise<void>>();
@@ -63,6 +68,7 @@ export class Run {
     const { config } = worker;
     this.#worker = worker;
     this.#platform = platform;
+    this.#prefetch = new Prefetch(platform.canPrefetch ? config.prefetch : 0, config.concurrency);
     this.#outcomes = new OutcomeLog(config.logger);
     this.#waits = new ResultWaits(config.concurrency, config.logger);
     this.#deadLetters = new DeadLetters(config.logger);
@@ -97,13 +103,15 @@ export class Run {
       accept: (lease, grantedAt) => this.#accept(lease, grantedAt),
       enqueue: (claimed) => {
         claimed.forEach((e) => this.#waiting.add(e));
+        this.#overdue.ringBy(claimed.at(-1)?.startBy ?? Infinity);
         return this.#fillSlots();
       },
       release: (e) => this.#start(e, false),
       track: (promise) => this.#track(promise),
     };
     this.#reports = new Reports(worker, this.#beats, this.#deadLetters, home, this.#work.signal);
-    this.#claims = new Claims(worker, { platform, exchanger: this.#reports.exchanger, beats: this.#beats, slots, home });
+    const { exchanger } = this.#reports;
+    this.#claims = new Claims(worker, { platform, exchanger, beats: this.#beats, slots, prefetch: this.#prefetch, home });
   }
 
   async run(stop: AbortSignal, hurry?: AbortSignal): Promise<void> {
@@ -127,6 +135,7 @@ export class Run {
       stop.removeEventListener("abort", wake);
       this.#reports.exchanger.follow(false);
       this.#stopping.abort();
+      this.#overdue.stop();
       this.#waiting.forEach((e) => this.#start(e));
       await this.#stop(hurry);
     }
@@ -193,19 +202,37 @@ export class Run {
   /** Calls the handler, or releases an execution that should no longer start. Other handlers may have kept it waiting. */
   #start(e: ExecutionDelivery, mayStart = true): void {
     this.#waiting.delete(e);
-    if (!e.guard.start() || !mayStart || this.#stopping.signal.aborted || e.control.signal.aborted) {
+    const isOverdue = e.isPrefetched && performance.now() >= e.startBy;
+    if (isOverdue) {
+      this.#prefetch.reset();
+      this.#reports.exchanger.follow(false); // Another worker may be idle, so the release does not wait for a claim.
+    }
+    if (!e.guard.start() || !mayStart || isOverdue || this.#stopping.signal.aborted || e.control.signal.aborted) {
       e.guard.yielded();
       this.#track(this.#reports.report(e, released(e.lease, true)));
       this.#freed();
       return;
     }
     if (e.lease.attemptTimeout) {
-      e.timeout = new Countdown(durationMs(e.lease.attemptTimeout) - e.guard.ageMs, () => this.#interrupt(e, new TimedOut()));
+      this.#startTimeout(e, durationMs(e.lease.attemptTimeout));
     }
     this.#handling.add(e);
     this.#journals.lingering.review();
     void this.#handle(e).then((item) => this.#finish(e, item));
     e.guard.yielded();
+  }
+
+  /** A timeout counts from the lease's arrival, or from now if it was prefetched. */
+  #startTimeout(e: ExecutionDelivery, timeoutMs: number): void {
+    const leftMs = e.isPrefetched ? timeoutMs : timeoutMs - e.guard.ageMs;
+    e.timeoutAt = performance.now() + leftMs;
+    e.timeout = new Countdown(leftMs, () => this.#interrupt(e, new TimedOut()));
+    this.#beats.timeoutStarted(e, timeoutMs);
+  }
+
+  #releaseOverdue(): void {
+    const now = performance.now();
+    this.#waiting.forEach((e) => (e.startBy <= now ? this.#start(e) : this.#overdue.ringBy(e.startBy)));
   }
 
   #interrupt(e: ExecutionDelivery, reason: Interrupted): void {
@@ -249,6 +276,7 @@ export class Run {
     this.#handling.delete(e);
     this.#stuck.remove(e);
     this.#waits.remove(e);
+    this.#prefetch.handlerEnded();
     this.#freed();
     this.#track(this.#reports.report(e, item));
     if (this.#waiting.size > 0) {

@@ -1,5 +1,4 @@
 /** The configuration of a worker, with its defaults and limits. */
-import type { ContextValues } from "@connectrpc/connect";
 import type { Carillon } from "./client.js";
 import { enterHandler } from "./durable/handler.js";
 import { deliveryOf } from "./execution.js";
@@ -8,8 +7,6 @@ import { openPlatformKey, serveHealthKey } from "./keys.js";
 import { adaptLogger } from "./logger.js";
 import { wrapped, type Middleware } from "./middleware.js";
 import { whole, within } from "./range.js";
-import { tryMs } from "./retry.js";
-import { durationFromMs } from "./time.js";
 import { maxTimerMs } from "./timeout.js";
 
 /** What a worker takes and how. Only `queues` is required. */
@@ -26,9 +23,9 @@ export interface WorkerConfig {
   /** How many handlers run at once, 1 to 1,000. Default: 10. */
   concurrency?: number;
   /**
-   * How many executions to claim beyond the concurrency, up to 1,000. It helps when handlers are much faster than a round trip. They are
-   * leased while they wait, so a crash costs them an attempt. A last attempt is therefore not prefetched. They are released if the worker
-   * stops, or after a tenth of their attempt timeout. It needs a client from `connect` of `/node`. Default: 0.
+   * The most executions to claim beyond the free slots, up to 1,000. While there is a backlog, the worker prefetches about as many jobs as
+   * it ends in three round trips, and releases those that cannot start soon. 0 turns this off. It needs a client from `connect` of
+   * `/node`. Default: 250 with such a client, and otherwise 0.
    */
   prefetch?: number;
   /**
@@ -105,7 +102,7 @@ export class WorkerSetup {
       name: "typescript",
       weights: {},
       concurrency: 10,
-      prefetch: 0,
+      prefetch: carillon[openPlatformKey] ? 250 : 0,
       claimBytes: 0,
       waitMs: 30_000,
       graceMs: 20_000,
@@ -158,25 +155,5 @@ export class WorkerSetup {
     if (this.config.leaseMs !== undefined) {
       within("leaseMs", this.config.leaseMs, 1000, 24 * 3600 * 1000);
     }
-  }
-
-  /** A claim that does not wait. */
-  claimRequest(claimId: string, firstTry: boolean, maxExecutions: number) {
-    const { name: worker, queues, weights, leaseMs, claimBytes: maxBytes } = this.config;
-    const lease = leaseMs === undefined ? undefined : durationFromMs(leaseMs);
-    return { worker, queues, weights, claimId, firstTry, maxExecutions, maxBytes, lease };
-  }
-
-  /** One claim, repeated under its id until it is answered, for a while. */
-  async claim(
-    claimId: string,
-    firstTry: boolean,
-    maxExecutions: number,
-    waitMs: number,
-    signal: AbortSignal,
-    contextValues: ContextValues,
-  ) {
-    const request = { ...this.claimRequest(claimId, firstTry, maxExecutions), wait: durationFromMs(waitMs) };
-    return this.carillon.workers.claim(request, { signal, timeoutMs: waitMs + 3 * tryMs, contextValues });
   }
 }

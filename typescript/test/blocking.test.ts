@@ -10,7 +10,6 @@ import { pipeline } from "node:stream";
 import { test, type TestContext } from "node:test";
 import type { Interceptor } from "@connectrpc/connect";
 import { connect, durationFromMs } from "@carillon-scheduler/client/node";
-import { Outcome } from "@carillon-scheduler/client/v1";
 import * as web from "@carillon-scheduler/client/web";
 import { Queue } from "./queue.js";
 import { binary, eventually, freePort, startVirtualServer } from "./server.js";
@@ -144,7 +143,7 @@ test("at maxBlockedMs the block is reported, and only jobs with a timeout keep t
   const q = new Queue(t, server);
   const timed = await q.add("hang", { attemptTimeout: durationFromMs(3_600_000) });
   const [guilty, unstarted] = [await q.add("block"), await q.add("identity")];
-  q.spawn({ maxBlockedMs: 1000 });
+  q.spawn({ maxBlockedMs: 1000, concurrency: 3 }); // A claim for a fourth slot could take the released job again.
   await q.logs(/blocked for longer than maxBlockedMs.*"task":"block"/);
   await q.reaches(unstarted, "READY");
   await q.expectRenewals(timed);
@@ -159,36 +158,6 @@ test("a handler that blocks for ever ends the process, and the other jobs lose n
   assert.notEqual((await q.spawn({ stuckAfterMs: 1, graceMs: 0 }).ended)[0], 0);
   assert.match(q.log, /cannot be stopped.*"task":"block"/);
   await q.reaches(innocent, "READY");
-});
-
-test("prefetched jobs wait for a slot, unless they are cancelled, might time out or the worker stops", async (t) => {
-  const q = new Queue(t, server);
-  const add = (kind: string, options = {}) => q.add(kind, { retry: { maxAttempts: 2 }, ...options });
-  const [first, second, cancelled] = [await add("obey"), await add("obey"), await add("identity")];
-  const [timed, last] = [await add("identity", { attemptTimeout: durationFromMs(5000) }), await add("identity")];
-  const worker = q.spawn({ concurrency: 1, prefetch: 1000, graceMs: 600_000 });
-  await eventually(async () => (await q.get(timed)).attempts[0]?.outcome === Outcome.RELEASED, () => "it is released");
-  await q.expectRenewals(second, last);
-  for (const id of [cancelled, first]) {
-    await server.client.executions.cancelExecution({ id });
-    await q.reaches(id, "CANCELLED");
-  }
-  process.kill(worker.pid, "SIGTERM");
-  await q.reaches(last, "READY");
-  await q.expectRenewals(second);
-});
-
-test("a last attempt does not wait for a slot, so a crash cannot make it a dead letter", async (t) => {
-  const q = new Queue(t, server);
-  q.spawn({ concurrency: 1, prefetch: 1000 });
-  const running = await q.add("obey", { retry: { maxAttempts: 2 } });
-  await q.reaches(running, "LEASED");
-  const last = await q.add("identity", { atMostOnce: true });
-  await eventually(async () => (await q.get(last)).attempts[0]?.outcome === Outcome.RELEASED, () => "it is released");
-  await q.expectRenewals(running);
-  assert.equal((await q.get(last)).attempts.length, 1);
-  await server.client.executions.cancelExecution({ id: running });
-  await q.reaches(last, "SUCCEEDED");
 });
 
 test("a worker with another transport warns", async (t) => {

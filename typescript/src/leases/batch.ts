@@ -5,6 +5,7 @@ import { ExchangeResponseSchema } from "../gen/carillon/v1/exchange_service_pb.j
 import { ClaimResponseSchema, CompleteItemSchema, type CompleteItem, type Lease } from "../gen/carillon/v1/worker_service_pb.js";
 import { deliveryKey } from "../keys.js";
 import { released, stuck } from "../outcome.js";
+import type { PrefetchTerms } from "../platform.js";
 import type { Claim, Response } from "./protocol.js";
 import { LeaseTable, Stage } from "./table.js";
 
@@ -14,6 +15,8 @@ export class TrackedLease {
   readonly logFields: object;
   readonly leaseMs: number;
   readonly receivedAt: number;
+  /** When a prefetched lease is released unless it has started. Other leases have none. */
+  readonly startBy: number | undefined;
   /** Infinity if the attempt has no timeout. */
   readonly timeoutMs: number;
   isKillable = false;
@@ -32,13 +35,14 @@ export class TrackedLease {
   readonly #table: LeaseTable;
   readonly #index: number;
 
-  constructor(lease: Lease, receivedAt: number, table: LeaseTable, index: number) {
+  constructor(lease: Lease, receivedAt: number, terms: PrefetchTerms, table: LeaseTable, index: number) {
     const { logFields, leaseMs } = new Execution(lease)[deliveryKey];
     this.ids = { executionId: lease.executionId, leaseToken: lease.leaseToken };
     this.isReleasable = !lease.atMostOnce;
     this.logFields = logFields;
     this.leaseMs = leaseMs;
     this.receivedAt = this.renewedAt = receivedAt;
+    this.startBy = index < terms.slots ? undefined : receivedAt + terms.maxWaitMs;
     this.timeoutMs = lease.attemptTimeout ? durationMs(lease.attemptTimeout) : Infinity;
     this.#table = table;
     this.#index = index;
@@ -48,9 +52,19 @@ export class TrackedLease {
     return this.#table.stage(this.#index);
   }
 
+  /** The latest time at which the attempt times out. A prefetched attempt's timeout counts from its start. */
+  get timeoutAt(): number {
+    return (this.startBy ?? this.receivedAt) + this.timeoutMs;
+  }
+
+  /** Whether the server may take a loss of the lease for a timeout. It must not for a prefetched job that has not started. */
+  get enforcesTimeout(): boolean {
+    return this.timeoutMs < Infinity && (this.startBy === undefined || (this.stage !== Stage.Waiting && this.stage !== Stage.Releasing));
+  }
+
   /** When the thread stops renewing the lease, if the event loop stays blocked. `limitAt` is when `maxBlockedMs` will have passed. */
   keptUntil(limitAt: number, stuckAfterMs: number): number {
-    const stuckAt = this.receivedAt + this.timeoutMs + stuckAfterMs;
+    const stuckAt = this.timeoutAt + stuckAfterMs;
     if (stuckAt === Infinity) {
       return limitAt;
     }
@@ -99,12 +113,14 @@ export class TrackedLease {
 export class Batch {
   readonly run: number;
   readonly #table: LeaseTable;
+  readonly #terms: PrefetchTerms;
   readonly #response: Response;
   readonly #isExchange: boolean;
   #leases: TrackedLease[] | undefined;
 
-  constructor({ run, memory }: Claim, url: string, response: Response) {
+  constructor({ run, terms, memory }: Claim, url: string, response: Response) {
     this.run = run;
+    this.#terms = terms;
     this.#table = new LeaseTable(memory);
     this.#response = response;
     this.#isExchange = url.includes("ExchangeService/");
@@ -119,7 +135,7 @@ export class Batch {
   }
 
   get leases(): TrackedLease[] {
-    return (this.#leases ??= this.#decode().map((lease, i) => new TrackedLease(lease, this.#response.receivedAt, this.#table, i)));
+    return (this.#leases ??= this.#decode().map((lease, i) => new TrackedLease(lease, this.receivedAt, this.#terms, this.#table, i)));
   }
 
   #decode(): Lease[] {

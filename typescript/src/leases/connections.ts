@@ -93,7 +93,7 @@ async function sendThrough(thread: LeaseThread, node: number, request: UnaryRequ
   const { service, method, url } = request;
   const guard = request.contextValues.get(guardKey);
   const table = guard?.newClaim(claimIn<ClaimRequest>(request.message).maxExecutions ?? 0);
-  const claim = guard && { run: guard.run, memory: table!.memory };
+  const claim = guard && { run: guard.run, terms: guard.terms, memory: table!.memory };
   try {
     const body = toBinary(method.input, request.message);
     const response = await thread.call({ node, url, header: [...request.header], body, timeoutMs, claim }, request.signal);

@@ -1,9 +1,10 @@
+import { performance } from "node:perf_hooks";
 import { nextTick } from "node:process";
 import { setImmediate } from "node:timers/promises";
 import { createContextKey, createContextValues, type ContextValues } from "@connectrpc/connect";
 import { nodeRuntime } from "../durable/runtime.js";
 import type { CompleteItem, Lease } from "../gen/carillon/v1/worker_service_pb.js";
-import { unguarded, type GuardedLease, type Platform } from "../platform.js";
+import { unguarded, type GuardedLease, type Platform, type PrefetchTerms } from "../platform.js";
 import { observeWaits } from "../wait-context.js";
 import { sharedNow, type Response } from "./protocol.js";
 import { LeaseTable, Stage } from "./table.js";
@@ -19,7 +20,10 @@ const sliceMs = 10;
 export class LeaseGuard implements Platform {
   readonly durable = nodeRuntime;
   readonly observe = observeWaits;
+  readonly canPrefetch = true;
   readonly run: number;
+  /** Those of the current claim. */
+  terms: PrefetchTerms = { slots: Infinity, maxWaitMs: 0 };
   readonly #thread: LeaseThread;
   /** The leases of the latest response that the run has not adopted, by token. */
   readonly #offered = new Map<string, SharedLease>();
@@ -30,8 +34,13 @@ export class LeaseGuard implements Platform {
     this.run = run;
   }
 
-  claimContext(): ContextValues {
+  claimContext(terms: PrefetchTerms): ContextValues {
+    this.terms = terms;
     return createContextValues().set(guardKey, this);
+  }
+
+  busyMs(): number {
+    return performance.eventLoopUtilization().active || performance.now(); // Bun and Deno always report 0.
   }
 
   /** Begins a try of a claim. Leases that never reached the run, for example because an interceptor threw, are left to expire. */

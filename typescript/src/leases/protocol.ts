@@ -7,7 +7,7 @@
  */
 import { ConnectError, type Code } from "@connectrpc/connect";
 import type { CompleteItem } from "../gen/carillon/v1/worker_service_pb.js";
-import type { BlockingLimits } from "../platform.js";
+import type { BlockingLimits, PrefetchTerms } from "../platform.js";
 
 let clockOffsetMs = 0;
 
@@ -29,6 +29,7 @@ export type HeaderList = [string, string][];
 /** A claim in flight, with the memory of its LeaseTable. */
 export interface Claim {
   run: number;
+  terms: PrefetchTerms;
   memory: SharedArrayBuffer;
 }
 

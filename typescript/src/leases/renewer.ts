@@ -32,10 +32,11 @@ export class Renewer {
   check(leases: TrackedLease[], now: number, blockedSince: number, stalledAt: number): void {
     const limitAt = blockedSince + this.#limits.maxBlockedMs;
     const stuckAfterMs = this.#limits.stuckAfterMs ?? stuckAfterTimeoutMs;
-    // The server's timeout runs while a job waits to start. If no handler is in its way, the machine may merely be slow.
+    // The server's timeout runs while a job with a slot waits to start. If no handler is in its way, the machine may be slow.
     const waitShare = leases.some(({ stage }) => stage > Stage.Waiting && stage <= Stage.Finished) ? 0.1 : 0.5;
     for (const lease of leases) {
-      if (now >= Math.min(lease.receivedAt + lease.timeoutMs * waitShare, limitAt, lease.cancelledAt, lease.lostAt)) {
+      const startBy = lease.startBy ?? lease.receivedAt + lease.timeoutMs * waitShare;
+      if (now >= Math.min(startBy, limitAt, lease.cancelledAt, lease.lostAt)) {
         lease.releaseIf(Stage.Waiting);
       }
       if (stalledAt === now && lease.timeoutMs < Infinity && now >= lease.keptUntil(limitAt, stuckAfterMs)) {
@@ -59,7 +60,7 @@ export class Renewer {
   async #renew(leases: TrackedLease[], sentAt: number): Promise<void> {
     leases.forEach((lease) => this.#renewing.add(lease));
     try {
-      const items = leases.map((lease) => ({ ...lease.ids, workerEnforcesTimeout: lease.timeoutMs < Infinity }));
+      const items = leases.map((lease) => ({ ...lease.ids, workerEnforcesTimeout: lease.enforcesTimeout }));
       const timeoutMs = Math.max(2000, Math.min(tryMs, ...leases.map((lease) => lease.leaseMs / 3)));
       const { results } = await this.#workers.heartbeat({ worker: this.#limits.name, items }, { timeoutMs });
       this.#isFailing = false;

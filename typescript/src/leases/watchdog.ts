@@ -63,10 +63,10 @@ export class Watchdog {
     return maxStuck > 0 && now >= stuckAt + graceMs && (culprit !== undefined || blockedMs >= maxBlockedMs);
   }
 
-  #stuckAt({ receivedAt, timeoutMs, leaseMs, cancelledAt, lostAt }: TrackedLease): number {
+  #stuckAt({ timeoutAt, timeoutMs, leaseMs, cancelledAt, lostAt }: TrackedLease): number {
     const { stuckAfterMs, maxBlockedMs } = this.#limits;
     const expiresAt = timeoutMs === Infinity ? this.#blockedSince + maxBlockedMs + leaseMs : Infinity;
     const afterLoss = Math.min(cancelledAt, lostAt, expiresAt) + (stuckAfterMs ?? stuckAfterLossMs);
-    return Math.min(afterLoss, receivedAt + timeoutMs + (stuckAfterMs ?? stuckAfterTimeoutMs));
+    return Math.min(afterLoss, timeoutAt + (stuckAfterMs ?? stuckAfterTimeoutMs));
   }
 }

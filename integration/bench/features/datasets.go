@@ -20,7 +20,6 @@ type dataset struct {
 // prepare starts a node and stores the dataset in it.
 func (d *dataset) prepare(ctx context.Context, s *servers) error {
 	t := &trial{servers: s, via: golang}
-	defer t.stopClients()
 	if err := t.startNode(ctx); err != nil {
 		return err
 	}
@@ -59,8 +58,12 @@ func (t *trial) store(ctx context.Context, count int, job func(i int) string) er
 	return nil
 }
 
-// awaitAttempts waits until the server has seen a number of attempts end.
-func (t *trial) awaitAttempts(ctx context.Context, total int) error {
+// workOff runs a worker until the server has seen a total number of attempts end.
+func (t *trial) workOff(ctx context.Context, total int) error {
+	defer t.stopClients()
+	if err := t.startWorker(ctx, "100", "--capture-logs"); err != nil {
+		return err
+	}
 	_, err := t.watch(ctx, func(c counts) int { return total - int(c.succeeded+c.failedAttempts) }, 0)
 	return err
 }
@@ -76,30 +79,27 @@ func history(runs, others int, isLarge bool) *dataset {
 		if _, err := t.call(ctx, "POST /v1/jobs", report); err != nil {
 			return err
 		}
-		if err := t.startWorker(ctx, "100"); err != nil {
-			return err
-		}
 		today := time.Now().UTC().Truncate(24 * time.Hour)
 		backfill := fmt.Sprintf(`{"from": %q, "to": %q, "maxOccurrences": %d}`,
 			today.AddDate(0, 0, 1-runs).Format(time.RFC3339), today.Format(time.RFC3339), runs)
 		if _, err := t.call(ctx, "POST /v1/jobs/report/backfill", backfill); err != nil {
 			return err
 		}
-		if err := t.awaitAttempts(ctx, runs); err != nil {
+		if err := t.workOff(ctx, runs); err != nil {
 			return err
 		}
 		if err := t.store(ctx, others, func(int) string { return emptyJob() }); err != nil {
 			return err
 		}
-		return t.awaitAttempts(ctx, runs+others)
+		return t.workOff(ctx, runs+others)
 	}}
 }
 
-// queues has the queues q0, q1 and so on.
-func queues(count int, isLarge bool) *dataset {
-	return &dataset{fmt.Sprint(count, "-queues"), isLarge, func(ctx context.Context, t *trial) error {
+// settings has queues or tenants with the names n0, n1 and so on.
+func settings(kind string, count int) *dataset {
+	return &dataset{fmt.Sprint(count, "-", kind), count >= 1000, func(ctx context.Context, t *trial) error {
 		for i := range count {
-			if _, err := t.call(ctx, "POST /v1/queues", fmt.Sprintf(`{"name": "q%d", "concurrency": 1}`, i)); err != nil {
+			if _, err := t.call(ctx, "POST /v1/"+kind, fmt.Sprintf(`{"name": "n%d"}`, i)); err != nil {
 				return err
 			}
 		}
@@ -134,10 +134,7 @@ func catalog(total int) *dataset {
 				return err
 			}
 		}
-		if err := t.startWorker(ctx, "100", "--capture-logs"); err != nil {
-			return err
-		}
-		return t.awaitAttempts(ctx, dead+succeeded+1)
+		return t.workOff(ctx, dead+succeeded+1)
 	}}
 }
 

@@ -61,12 +61,16 @@ type calls struct {
 	stores int
 }
 
-// warmUpAndTime measures calls after repeating them for equally long without measuring.
-func (t *trial) warmUpAndTime(ctx context.Context, repeat repeater, window time.Duration, c calls) (figures, error) {
-	if _, err := repeat(window); err != nil {
+// warmUpAndTime measures the calls of a program.
+func (t *trial) warmUpAndTime(ctx context.Context, repeat repeater, c calls) (figures, error) {
+	warmUp := t.window / 4
+	if t.via == node || t.via == bullMQ {
+		warmUp = 3 * t.window // V8 keeps compiling during the first thousands of calls.
+	}
+	if _, err := repeat(warmUp); err != nil {
 		return figures{}, err
 	}
-	return t.time(ctx, repeat, window, c)
+	return t.time(ctx, repeat, t.window, c)
 }
 
 func (t *trial) time(ctx context.Context, repeat repeater, window time.Duration, c calls) (figures, error) {
@@ -91,7 +95,8 @@ func (t *trial) time(ctx context.Context, repeat repeater, window time.Duration,
 
 const (
 	pollInterval = 20 * time.Millisecond
-	stallTimeout = time.Minute
+	// stallTimeout includes a worker's start, for which Celery may have to fork 100 processes.
+	stallTimeout = 3 * time.Minute
 )
 
 // watch samples until left, the number of jobs that remain, is at most goal. It returns all samples, and fails if progress stalls.
@@ -114,7 +119,8 @@ func (t *trial) watch(ctx context.Context, left func(counts) int, goal int) (sam
 			pause = max(pollInterval, min(untilGoal*2/3, 3*pause))
 		}
 	}
-	return nil, fmt.Errorf("%d jobs were lost or did not finish, and %.0f attempts failed", left(latest.counts), latest.failedAttempts)
+	return nil, fmt.Errorf("%d jobs were lost or did not finish, and %.0f attempts failed; the worker's last output: %s",
+		left(latest.counts), latest.failedAttempts, lastLine(t.clients[0]))
 }
 
 // timeBacklog measures running clients that work through a backlog of jobs. The first fifth of it warms them up. The measurement ends

@@ -78,33 +78,37 @@ func program(operation string, size int, c calls) method {
 		if err != nil {
 			return figures{}, err
 		}
-		return t.warmUpAndTime(ctx, repeat, t.window, c)
+		return t.warmUpAndTime(ctx, repeat, c)
 	}
 }
 
-// direct measures a command line of the CLI, or a route of REST or the console. Its output must contain want. {n} in the call or the
-// body is replaced with a number that differs in each call.
+// directCall repeats a command line, or a route of REST or the console. Its output must contain want. {n} in the call or the body is
+// replaced with a number that differs in each call to these servers.
+func (t *trial) directCall(ctx context.Context, call, body, want string) repeater {
+	return repeating(func() (err error) {
+		t.directCalls++
+		numbered := strings.NewReplacer("{n}", strconv.Itoa(t.directCalls)).Replace
+		var output string
+		if t.via == rest || t.via == console {
+			output, err = t.call(ctx, numbered(call), numbered(body))
+		} else {
+			output, err = t.execute(ctx, numbered(call))
+		}
+		if err == nil && (!strings.Contains(output, want) || strings.Contains(output, `role="alert"`)) {
+			err = fmt.Errorf("the output of %.60s shows an error or lacks %.40q: %.200s", call, want, output)
+		}
+		return err
+	})
+}
+
+// direct measures a call that needs no program; see directCall.
 func direct(call, body, want string, c calls) method {
 	return func(ctx context.Context, t *trial) (figures, error) {
 		call, err := t.withExecutionID(ctx, call)
 		if err != nil {
 			return figures{}, err
 		}
-		n := 0
-		repeat := repeating(func() (err error) {
-			n++
-			numbered := strings.NewReplacer("{n}", strconv.Itoa(n)).Replace
-			var output string
-			if t.via == rest || t.via == console {
-				output, err = t.call(ctx, numbered(call), numbered(body))
-			} else {
-				output, err = t.execute(ctx, numbered(call))
-			}
-			if err == nil && (!strings.Contains(output, want) || strings.Contains(output, `role="alert"`)) {
-				err = fmt.Errorf("the output of %s shows an error or lacks %q: %.200s", call, want, output)
-			}
-			return err
-		})
+		repeat := t.directCall(ctx, call, body, want)
 		if _, err := repeat(0); err != nil { // There is no compiler to warm up, only caches.
 			return figures{}, err
 		}
@@ -113,16 +117,15 @@ func direct(call, body, want string, c calls) method {
 }
 
 // once measures a command that cannot be repeated with the same effect.
-func once(line string, c calls) method {
+func once(line, want string, c calls) method {
 	return func(ctx context.Context, t *trial) (figures, error) {
-		return t.time(ctx, repeating(func() error { return executed(line)(ctx, t) }), 0, c)
+		return t.time(ctx, t.directCall(ctx, line, "", want), 0, c)
 	}
 }
 
 // startUp measures the interface's command that only loads its library.
 func startUp(ctx context.Context, t *trial) (figures, error) {
-	repeat := repeating(func() error { return executed(t.via.startUp)(ctx, t) })
-	return t.warmUpAndTime(ctx, repeat, t.window, calls{})
+	return direct(t.via.startUp, "", "", calls{})(ctx, t)
 }
 
 // drain measures a worker with a backlog of empty jobs.
@@ -142,7 +145,7 @@ func busySlots(ctx context.Context, t *trial) (figures, error) {
 		}
 		return taskJob(t.via.taskPrefix+"sleep", `{"seconds": `+seconds+"}")
 	}
-	return t.timeWorker(ctx, 1500, job, "10", `read seconds; exec sleep "$seconds"`)
+	return t.timeWorker(ctx, 800, job, "10", `read seconds; exec sleep "$seconds"`)
 }
 
 // receive measures a Python worker whose task has a list of items as its argument. The peer only decodes them, with no worker.

@@ -46,7 +46,7 @@ func outboxEnqueue(jobs int) method {
 				durations, err := repeat(window)
 				want += len(durations) * jobs
 				return durations, err
-			}, t.window, calls{jobs: jobs})
+			}, calls{jobs: jobs})
 			if err == nil {
 				err = db.QueryRowContext(ctx, "SELECT count(*) FROM carillon_outbox").Scan(&rows)
 			}

@@ -104,12 +104,12 @@ func sized(feature, format string, small, large int, rowsOf func(r row, size int
 
 func allRows(stored int) []row {
 	return slices.Concat(
-		enqueueRows(), argumentRows(), workerRows(), resultRows(), scheduleRows(), historyRows(), queueRows(),
+		ensettingsRows(), argumentRows(), workerRows(), resultRows(), scheduleRows(), historyRows(), settingsRows(),
 		catalogRows(smallCatalog), catalogRows(stored),
 	)
 }
 
-func enqueueRows() []row {
+func ensettingsRows() []row {
 	return slices.Concat(
 		row{feature: "import", input: "library"}.through(method(startUp).offline(), bothPeers, python, node, cli),
 		sized("enqueue", "%d-bytes", 100, 10_000, func(r row, size int) []row {
@@ -172,13 +172,21 @@ func argumentRows() (rows []row) {
 }
 
 func workerRows() []row {
-	slots := row{feature: "busy-slots", input: "5ms", isPerJob: true}
+	slots := func(roundTrip time.Duration, isLarge bool) []row {
+		r := row{feature: "busy-slots", input: roundTrip.String(), isPerJob: true, isLarge: isLarge}
+		return r.through(method(busySlots).after(delayedCluster(roundTrip)), nil, golang, python, node, cli)
+	}
+	pool := *python
+	pool.worker = "python -m carillon worker with_python:app --processes"
 	return slices.Concat(
 		sized("drain", "%d-slots", 10, 100, func(r row, size int) []row {
 			r.isPerJob = true
 			return r.through(drain(size).after(server), bothPeers, workers...)
 		}),
-		slots.through(method(busySlots).after(delayedCluster(5*time.Millisecond)), nil, golang, python, node, cli),
+		row{feature: "drain", input: "2-processes", isPerJob: true}.through(drain(2).after(server), peers{&pool: celery}, &pool),
+		slots(time.Millisecond, true),
+		slots(5*time.Millisecond, false),
+		slots(25*time.Millisecond, true),
 	)
 }
 
@@ -198,7 +206,7 @@ func resultRows() []row {
 				return err
 			}
 			return slices.Concat(
-				waited(coreSDKs, bothPeers)(r, size),
+				waited(sdks, peers{python: celery, node: bullMQ})(r, size),
 				r.through(direct("POST /v1/jobs?wait=30s&payloadFormat=json", job, text, calls{}).after(server, goWorker), nil, rest),
 				r.through(direct("carillon jobs create --wait --raw --payload "+text, "", text, calls{}).after(server, worker("--", "cat")), nil, cli),
 			)
@@ -215,14 +223,14 @@ func scheduleRows() []row {
 	return slices.Concat(
 		sized("schedules-new", "%d-jobs", 20, 2000, func(r row, size int) []row {
 			return slices.Concat(
-				r.through(program(r.feature, size, calls{stores: size + 1}).after(server), nil, coreSDKs...), // One job has the version.
-				r.through(once(apply, calls{stores: size}).after(server, jobFile(size)), nil, cli),
+				r.through(program(r.feature, size, calls{stores: size + 1}).after(server), nil, sdks...), // One job has the version.
+				r.through(once(apply, "", calls{stores: size}).after(server, jobFile(size)), nil, cli),
 			)
 		}),
 		sized("schedules-unchanged", "%d-jobs", 20, 2000, func(r row, size int) []row {
 			return slices.Concat(
-				r.through(program(r.feature, size, calls{}).after(server), nil, coreSDKs...),
-				r.through(direct(apply, "", "unchanged", calls{}).after(server, jobFile(size)), nil, cli),
+				r.through(program(r.feature, size, calls{}).after(server), nil, sdks...),
+				r.through(direct(apply, "", fmt.Sprint(size, " unchanged"), calls{}).after(server, jobFile(size), executed(importJobs)), nil, cli),
 			)
 		}),
 		sized("jobs-export", "%d-jobs", 20, 2000, func(r row, size int) []row {
@@ -230,7 +238,7 @@ func scheduleRows() []row {
 			return r.through(export.after(server, jobFile(size), executed(importJobs)), nil, cli)
 		}),
 		sized("jobs-import", "%d-jobs", 20, 20_000, func(r row, size int) []row {
-			return r.through(once(importJobs, calls{stores: size}).after(server, jobFile(size)), nil, cli)
+			return r.through(once(importJobs, "", calls{stores: size}).after(server, jobFile(size)), nil, cli)
 		}),
 	)
 }
@@ -252,23 +260,29 @@ func (d *dataset) rows(reads ...read) (rows []row) {
 
 func historyRows() []row {
 	failing := read{feature: "history-failing", via: cli, call: "carillon jobs history report --failing"}
-	all := read{feature: "history", via: cli, call: "carillon jobs history report --limit 1000", want: "succeeded"}
+	latest := read{feature: "history", via: cli, call: "carillon jobs history report", want: "succeeded"}
+	all := read{feature: "history-all", via: cli, call: "carillon jobs history report --limit 0", want: "succeeded"}
 	return slices.Concat(
-		history(1000, 0, false).rows(all, failing),
-		history(1000, 30_000, true).rows(all),
+		history(1000, 0, false).rows(latest, all, failing),
+		history(1000, 30_000, true).rows(latest, all),
 		history(2500, 0, true).rows(failing),
+		history(5000, 0, true).rows(failing),
 		history(10_000, 0, true).rows(failing),
 	)
 }
 
-func queueRows() (rows []row) {
-	for _, d := range []*dataset{queues(10, false), queues(1000, true), queues(5000, true)} {
-		rows = append(rows, d.rows(
-			read{"queue-update", rest, "PATCH /v1/queues/q0", `{"concurrency": {n}}`, "q0"},
-			read{"queue-update", cli, "carillon queues update q1 --concurrency {n}", "", "q1"},
-		)...)
-	}
-	return rows
+func settingsRows() []row {
+	update := read{"queue-update", rest, "PATCH /v1/queues/n0", `{"concurrency": {n}}`, "n0"}
+	command := read{"queue-update", cli, "carillon queues update n1 --concurrency {n}", "", "n1"}
+	create := read{"queue-create", rest, "POST /v1/queues", `{"name": "new{n}"}`, "new"}
+	tenant := read{"tenant-update", rest, "PATCH /v1/tenants/n0", `{"maxPendingJobs": {n}}`, "n0"}
+	return slices.Concat(
+		settings("queues", 10).rows(update, command),
+		settings("queues", 1000).rows(update, command, create),
+		settings("queues", 5000).rows(update, command, create),
+		settings("tenants", 10).rows(tenant),
+		settings("tenants", 1000).rows(tenant),
+	)
 }
 
 // consolePages has the name, the path and a part of the content of each page.
@@ -316,6 +330,6 @@ func catalogRows(total int) []row {
 	return slices.Concat(
 		d.rows(reads...),
 		list.through(program("list", total/10, calls{jobs: total / 10}), nil, coreSDKs...),
-		requeue.through(once("carillon dead-letters requeue --all", calls{}).after(load), nil, cli),
+		requeue.through(once("carillon dead-letters requeue --all", fmt.Sprint(total/20), calls{}).after(load), nil, cli),
 	)
 }

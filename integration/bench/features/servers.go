@@ -32,6 +32,8 @@ type servers struct {
 	url      string
 	counters []func(context.Context) (counts, error)
 	cleanups []func()
+	// directCalls numbers the calls of all rows that share these servers.
+	directCalls int
 }
 
 // counts is what the servers have counted so far.

@@ -24,7 +24,7 @@ import (
 
 // effort is the length of the measurements.
 type effort struct {
-	// window is how long a program repeats a call, first to warm up and then for the measurement.
+	// window is how long a program repeats a call for the measurement.
 	window time.Duration
 	// backlogDivisor reduces the number of jobs in a drain.
 	backlogDivisor int
@@ -141,8 +141,12 @@ func (t *trial) checkProcesses() error {
 }
 
 func exitError(p *launch.Process) error {
+	return fmt.Errorf("%s ended (%v): %s", p.Cmd.Args[0], p.Wait(), lastLine(p))
+}
+
+func lastLine(p *launch.Process) string {
 	output := strings.TrimSpace(p.Log.Tail(500))
-	return fmt.Errorf("%s ended (%v): %s", p.Cmd.Args[0], p.Wait(), output[strings.LastIndexByte(output, '\n')+1:])
+	return output[strings.LastIndexByte(output, '\n')+1:]
 }
 
 // repeater repeats a call for a while, but at least once, and returns the duration of each call in seconds.

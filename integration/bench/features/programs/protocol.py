@@ -1,10 +1,12 @@
 """The Python side of the line protocol, which the package comment of integration/bench/features describes."""
 
+import itertools
 import json
 import sys
 import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 Call = Callable[[], object]
 SMALL = "x" * 100
@@ -25,6 +27,17 @@ def serve(operations: Callable[[int], Mapping[str, Call]]) -> None:
 def expect(got: object, want: object) -> None:
     if got != want:
         raise AssertionError(f"got {got!r} instead of {want!r}")
+
+
+def schedule_operations(app: Any, job: Call, size: int) -> dict[str, Call]:
+    """Returns the operations that declare a set of schedules. `job` returns the job of one schedule."""
+    versions = itertools.count(1)
+
+    def declare(name: str) -> None:
+        schedules = {f"{name}-{i}": (job(), {"cron": f"{i % 60} {i % 24} 1 1 *"}) for i in range(size)}
+        expect(app.sync_schedules(name, schedules, version=next(versions)), True)
+
+    return {"schedules-new": lambda: declare(f"set{next(versions)}"), "schedules-unchanged": lambda: declare("set")}
 
 
 def in_threads(threads: int, call: Call) -> Call:

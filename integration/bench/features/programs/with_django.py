@@ -4,12 +4,15 @@ import asyncio
 
 import django
 from django.db import transaction
-from protocol import SMALL, Call, serve
+from django.tasks import default_task_backend
+from protocol import SMALL, Call, expect, schedule_operations, serve
+
+import carillon.django
 
 
 def operations(size: int) -> dict[str, Call]:
     django.setup()
-    from shop.tasks import empty
+    from shop.tasks import echo, empty
 
     payload, loop = "x" * size, asyncio.Runner()
 
@@ -25,6 +28,8 @@ def operations(size: int) -> dict[str, Call]:
         "enqueue": lambda: empty.enqueue(payload),
         "enqueue-concurrent": lambda: loop.run(enqueue_concurrently()),
         "outbox": commit,
+        "result": lambda: expect(carillon.django.job(echo, [payload]).enqueue_and_wait(), payload),
+        **schedule_operations(default_task_backend.app, lambda: carillon.django.job(empty, [SMALL]), size),
     }
 
 

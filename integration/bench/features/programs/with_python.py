@@ -2,7 +2,6 @@
 
 import asyncio
 import dataclasses
-import itertools
 import json
 import os
 import sqlite3
@@ -10,7 +9,7 @@ import time
 from typing import Any
 
 import pydantic
-from protocol import SMALL, Call, expect, in_threads, serve
+from protocol import SMALL, Call, expect, in_threads, schedule_operations, serve
 
 import carillon
 from carillon import outbox
@@ -102,7 +101,7 @@ def argument_operations(size: int) -> dict[str, Call]:
 
 
 def operations(size: int) -> dict[str, Call]:
-    payload, versions, loop = "x" * size, itertools.count(1), asyncio.Runner()
+    payload, loop = "x" * size, asyncio.Runner()
     database = sqlite3.connect(os.environ["OUTBOX"])
     first = items.step()
     workflow = app.workflow(first, item.step(for_each=first), payload=size)
@@ -121,10 +120,6 @@ def operations(size: int) -> dict[str, Call]:
             handle.signal(str(i), True)
         expect(handle.result(), size)
 
-    def declare(name: str) -> None:
-        schedules: dict[str, Any] = {f"{name}-{i}": (empty.job(SMALL), {"cron": f"{i % 60} {i % 24} 1 1 *"}) for i in range(size)}
-        expect(app.sync_schedules(name, schedules, version=next(versions)), True)
-
     def list_jobs() -> None:
         listed, token = 0, ""
         while True:
@@ -133,7 +128,9 @@ def operations(size: int) -> dict[str, Call]:
             if not (token := page.get("nextPageToken", "")):
                 return expect(listed, size)
 
-    return argument_operations(size) | {
+    return {
+        **argument_operations(size),
+        **schedule_operations(app, lambda: empty.job(SMALL), size),
         "enqueue": lambda: empty.enqueue(payload),
         "enqueue-concurrent": lambda: loop.run(enqueue_concurrently()),
         "enqueue-threads": in_threads(size, lambda: empty.enqueue(SMALL)),
@@ -144,8 +141,6 @@ def operations(size: int) -> dict[str, Call]:
         "logs": lambda: expect(log.job(size).enqueue_and_wait(), size),
         "signals": send_signals,
         "workflow": lambda: expect(workflow.enqueue_and_wait(), {"count": size}),
-        "schedules-new": lambda: declare(f"set{next(versions)}"),
-        "schedules-unchanged": lambda: declare("set"),
         "list": list_jobs,
     }
 

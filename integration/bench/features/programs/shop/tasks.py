@@ -4,3 +4,8 @@ from django.tasks import task
 @task
 def empty(text: str) -> None:
     pass
+
+
+@task
+def echo(text: str) -> str:
+    return text

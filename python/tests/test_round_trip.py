@@ -9,11 +9,11 @@ import uuid
 from collections import Counter, OrderedDict
 from collections.abc import Sequence, Set
 from contextlib import nullcontext
-from dataclasses import dataclass, field
-from datetime import date, datetime, time, timedelta
+from dataclasses import InitVar, dataclass, field
+from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, Generic, Literal, NamedTuple, TypedDict, TypeVar
+from typing import Annotated, Any, Generic, Literal, NamedTuple, TypedDict, TypeVar
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -257,6 +257,117 @@ def test_a_value_that_would_arrive_in_its_json_form_or_as_its_base_class_is_refu
     assert message in str(raised.value)
     with pytest.raises(TypeError, match="would arrive"):
         task._signature.encode_result(value)
+
+
+@dataclass
+class Line:
+    id: UUID
+    color: Color
+    price: float
+    tags: list[str]
+    event: Credit | Debit | None
+
+
+class Page(pydantic.BaseModel):
+    title: str = pydantic.Field(alias="Title")
+    at: datetime
+    tax: float = 0
+    pages: list["Page"] = []
+
+
+class Positive(pydantic.BaseModel):
+    cents: int = pydantic.Field(gt=0)
+
+
+def calls_into(module, action):
+    """Counts the calls of the functions in one of the SDK's modules."""
+    calls = []
+    sys.setprofile(lambda frame, event, argument: event == "call" and frame.f_code.co_filename.endswith(module) and calls.append(1))
+    try:
+        action()
+    finally:
+        sys.setprofile(None)
+    return len(calls)
+
+
+@pytest.mark.parametrize(
+    ("hint", "make", "is_decoded"),
+    [
+        (Line, lambda n: Line(ID, Color.RED, n, ["a"], (Credit(n), Debit(n), None)[n % 3]), False),
+        (Page, lambda n: Page(Title="a", at=datetime(2026, 1, 1), pages=[Page(Title="b", at=datetime(2026, 1, 1))]), False),
+        (dict[str, Any], lambda n: {"a": [n, None, 0.5]}, False),
+        (tuple[int, Slot], lambda n: (n, Slot(ID, DAY)), False),
+        (Positive, lambda n: Positive(cents=n + 1), True),
+    ],
+)
+def test_the_check_of_a_list_does_not_grow_with_its_length(hint, make, is_decoded):
+    task, short, long = task_for(list[hint]), [make(n) for n in range(3)], [make(n) for n in range(300)]
+    assert deliver(task, long) == {"x": long}
+    for module in ("_columns.py", "_round_trip.py"):
+        assert calls_into(module, lambda: task.job(long)) <= 2 * calls_into(module, lambda: task.job(short))
+    assert bool(calls_into("_ignored_fields.py", lambda: task.job(short))) == is_decoded
+
+
+@dataclass
+class OwnInit:
+    cents: int
+
+    def __init__(self, cents):
+        self.cents = cents + 1
+
+
+@dataclass
+class OwnSetter:
+    cents: int
+
+    def __setattr__(self, name, value):
+        super().__setattr__(name, value + 1)
+
+
+@dataclass
+class NeedsSecret:
+    secret: InitVar[str]
+
+
+class Tagged:
+    kind: Literal["debit"]
+
+
+@dataclass
+class Untagged(Tagged):
+    cents: int
+
+
+def model(hint, default=..., **config):
+    return pydantic.create_model("Model", __config__=config, a=(hint, default))
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        OwnInit(1),
+        OwnSetter(1),
+        NeedsSecret("a"),
+        Positive.model_construct(cents=0),
+        model(Annotated[int, pydantic.AfterValidator(lambda a: a + 1)])(a=1),
+        model(Annotated[int, pydantic.PlainSerializer(lambda a: a + 1)])(a=1),
+        model(int, pydantic.Field(0, exclude=True))(a=1),
+        model(int, pydantic.Field(0, serialization_alias="b"))(a=1),
+        model(str, str_to_lower=True).model_construct(a="A"),
+        model(float | None)(a=float("inf")),
+        model(Decimal).model_construct(a=Decimal("NaN")),
+        model(Any)(a=(1,)),
+        model(datetime)(a=datetime(2026, 1, 1, tzinfo=timezone(timedelta(seconds=1)))),
+    ],
+)
+def test_a_class_whose_code_or_settings_change_a_value_is_refused(value):
+    with pytest.raises(TypeError):
+        task_for(list[type(value)]).job([value] * 3)
+
+
+def test_a_tag_that_is_not_sent_tells_no_members_apart():
+    with pytest.raises(TypeError, match="would arrive as Credit"):
+        task_for(Credit | Untagged).job(Untagged(5))
 
 
 def test_a_stored_payload_is_read_in_its_json_form_without_an_annotation():

@@ -7,8 +7,12 @@ import sys
 import types
 import typing
 from collections.abc import Callable
-from functools import cache
-from typing import Any
+from functools import cache, wraps
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+_MAX_CACHED = 4096
 
 if sys.version_info >= (3, 14):  # Reading annotations evaluates them, which fails for names that exist only for type checkers.
     import annotationlib
@@ -43,10 +47,26 @@ def hints_of(owner: Any) -> dict[str, Any]:
 _class_hints = cache(hints_of)
 
 
+def cache_by_identity(function: Callable[[Any], T]) -> Callable[[Any], T]:
+    """Caches a function of a hint. Equality would confuse A | B with B | A, and some hints cannot be hashed."""
+    entries: dict[int, tuple[Any, T]] = {}
+
+    @wraps(function)
+    def cached(hint: Any) -> T:
+        if (entry := entries.get(id(hint))) is None:
+            if len(entries) >= _MAX_CACHED:
+                entries.clear()
+            entry = entries[id(hint)] = hint, function(hint)  # It keeps the hint alive, so that its id is not reused.
+        return entry[1]
+
+    return cached
+
+
 def origin_of(hint: Any) -> Any:
     return typing.get_origin(hint) or hint
 
 
+@cache_by_identity
 def field_hints(hint: Any) -> dict[str, Any]:
     """Returns the annotations of a class, which may be generic, as in Page[Order]."""
     hints = _class_hints(origin_of(hint))
@@ -76,6 +96,7 @@ def is_union(hint: Any) -> bool:
     return typing.get_origin(hint) in (typing.Union, types.UnionType)
 
 
+@cache_by_identity
 def resolve(hint: Any) -> Any:
     """Returns the class, union or Literal that a hint stands for, or Any."""
     origin = origin_of(hint)
@@ -96,3 +117,8 @@ def resolve(hint: Any) -> Any:
 def is_model(hint: Any) -> bool:
     """Reports whether a class is a pydantic model, without importing pydantic."""
     return hasattr(hint, "model_validate_json")
+
+
+def has_standard_method(model: Any, name: str) -> bool:
+    """Reports whether a model has pydantic's own version of a method."""
+    return getattr(getattr(model, name, None), "__module__", "") == "pydantic.main"

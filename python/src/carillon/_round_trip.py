@@ -11,6 +11,7 @@ from datetime import datetime
 from decimal import Decimal
 from typing import Any, NamedTuple
 
+from ._columns import are_identical, is_preserved
 from ._hints import field_hints, is_model, is_named_tuple, is_union, item_hints, origin_of, resolve
 from ._values import SCALARS, convert, encode, parse, union_members
 from ._wire import MAX_RESULT
@@ -40,7 +41,7 @@ class _Difference(NamedTuple):
 
 def check(sent: Any, received: Any, hint: Any, path: str, if_undeclared: str = "") -> None:
     """Raises TypeError if a value would change. if_undeclared is the advice without a hint."""
-    difference = _compare(sent, received, hint, path)
+    difference = None if are_identical(sent, received) else _compare(sent, received, hint, path)
     if not difference or not difference.is_change:
         return
     if hint is Any and if_undeclared:
@@ -51,7 +52,8 @@ def check(sent: Any, received: Any, hint: Any, path: str, if_undeclared: str = "
 def encode_as(value: object, hint: Any, name: str, if_undeclared: str) -> bytes:
     """Returns a value as JSON. Raises TypeError unless a reader that converts it to the type hint gets the same value."""
     data = encode(value, name)
-    check(value, convert(parse(data, name), hint, name), hint, name, if_undeclared)
+    if not is_preserved(value, hint):
+        check(value, convert(parse(data, name), hint, name), hint, name, if_undeclared)
     return data
 
 
@@ -64,7 +66,7 @@ def encode_result(value: object, hint: Any, owner: str, if_undeclared: str = "")
         raise
     except Exception as error:  # Reading a value can run its code, as with an ORM's lazy attributes.
         raise TypeError(f"cannot write {name} as JSON: {error!r}") from error
-    if value is None or len(data) > MAX_RESULT or (type(value) in SCALARS and (hint is Any or hint is type(value))):
+    if value is None or len(data) > MAX_RESULT or is_preserved(value, hint):
         return data
     try:
         received = convert(parse(data, name), hint, name)

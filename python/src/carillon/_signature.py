@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from . import _ignored_fields, _round_trip
+from ._columns import is_preserved
 from ._hints import hints_of, is_union, resolve, signature_of
 from ._values import SCALARS, UnknownArgument, convert, encode, parse
 
@@ -20,11 +21,14 @@ class Signature:
         self._signature = signature_of(function)
         self._hints: dict[str, Any] | None = None
         self._variadic = ""
+        self._required: set[str] = set()
         for parameter in self._signature.parameters.values():
             if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.VAR_POSITIONAL):
                 raise TypeError(f"task {name} cannot have the positional parameter {parameter}, because arguments are stored by name")
             if parameter.kind is parameter.VAR_KEYWORD:
                 self._variadic = parameter.name
+            elif parameter.default is parameter.empty:
+                self._required.add(parameter.name)
 
     def hint(self, name: str) -> Any:
         if self._hints is None:  # Resolved on first use, so that annotations may name classes that are defined after the task.
@@ -39,7 +43,8 @@ class Signature:
             raise self._unfit(error) from None
         arguments.update(arguments.pop(self._variadic, {}))
         payload = encode(arguments, f"the arguments of task {self._name}")
-        self._check(arguments, self.decode(payload))
+        if unproven := {key: value for key, value in arguments.items() if not is_preserved(value, self._argument_hint(key))}:
+            self._check(unproven, self.decode(payload))
         return payload
 
     def check_step(self, value: Any) -> None:
@@ -80,11 +85,12 @@ class Signature:
             named = self._signature.parameters
             if not self._variadic and (unknown := arguments.keys() - named.keys()):
                 raise UnknownArgument(f"got an unexpected keyword argument {min(unknown)!r}")
-            self._signature.bind(**arguments)
+            if not arguments.keys() >= self._required:
+                self._signature.bind(**arguments)  # It explains what is missing.
             values = {key: convert(plain, self._argument_hint(key), key) for key, plain in arguments.items()}
             if not is_step:
                 for key, value in values.items():
-                    _ignored_fields.refuse(arguments[key], value, key)
+                    _ignored_fields.refuse(arguments[key], value, self._argument_hint(key), key)
             return values
         except (TypeError, RecursionError) as error:
             raise self._unfit(error) from None

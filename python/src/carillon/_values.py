@@ -6,9 +6,12 @@ import collections.abc
 import contextlib
 import dataclasses
 import enum
+import functools
 import json
+import operator
 import re
 import reprlib
+import sys
 import typing
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
@@ -17,7 +20,8 @@ from pathlib import PurePath
 from typing import Any, NoReturn
 from uuid import UUID
 
-from ._hints import field_hints, is_model, is_named_tuple, is_union, item_hints, origin_of, resolve
+from ._hints import cache_by_identity, field_hints, has_standard_method, is_model, is_named_tuple, is_union, item_hints, origin_of, resolve
+from ._records import tags_of
 from ._wire import parse_timestamp
 
 SCALARS = (str, int, float, bool, type(None))
@@ -30,9 +34,12 @@ _FROM_TEXT: dict[Any, Callable[[str], Any]] = {
     UUID: UUID,
     Decimal: Decimal,
 }
-_LISTS = (list, collections.abc.Sequence, collections.abc.MutableSequence, collections.abc.Iterable, collections.abc.Collection)
-_DICTS = (dict, collections.abc.Mapping, collections.abc.MutableMapping)
+LISTS = (list, collections.abc.Sequence, collections.abc.MutableSequence, collections.abc.Iterable, collections.abc.Collection)
+DICTS = (dict, collections.abc.Mapping, collections.abc.MutableMapping)
 _SETS = (collections.abc.Set, collections.abc.MutableSet)
+
+_Converter = Callable[[Any, str], Any]
+"""Is convert for one hint."""
 
 
 class UnknownArgument(TypeError):
@@ -50,7 +57,7 @@ def encode(value: object, name: str) -> bytes:
 
 
 def _dump(value: object) -> bytes:
-    return json.dumps(value, default=_plain, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
+    return _ENCODER.encode(value).encode()
 
 
 def _with_plain_keys(value: object) -> object:
@@ -74,21 +81,41 @@ def _plain_key(key: object) -> str:
 
 
 def _plain(value: object) -> object:
-    if isinstance(value, date | time):
-        return value.isoformat()
-    if isinstance(value, timedelta):
-        return _format_duration(value)
-    if is_model(type(value)):
-        return typing.cast(Any, value).model_dump(mode="json", by_alias=True, round_trip=True)
-    if isinstance(value, UUID | Decimal | PurePath):
-        return str(value)
-    if isinstance(value, enum.Enum):
-        return value.value
-    if isinstance(value, set | frozenset):
-        return sorted(value, key=repr)  # A repeated request must have the same bytes in every process.
-    if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value) if field.init}
-    raise TypeError(f"{type(value).__name__} is not supported")
+    return _writer(type(value))(value)
+
+
+_ENCODER = json.JSONEncoder(default=_plain, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
+
+
+@cache_by_identity
+def _writer(kind: Any) -> Callable[[Any], object]:
+    """Returns the function that makes the values of a class plain, but not yet their contents."""
+    if issubclass(kind, date | time):
+        return operator.methodcaller("isoformat")
+    if issubclass(kind, timedelta):
+        return _format_duration
+    if is_model(kind) and has_standard_method(kind, "model_dump"):  # That method takes as long as the serializer that it calls.
+        return lambda value: kind.__pydantic_serializer__.to_python(value, mode="json", by_alias=True, round_trip=True)
+    if is_model(kind):
+        return operator.methodcaller("model_dump", mode="json", by_alias=True, round_trip=True)
+    if issubclass(kind, UUID | Decimal | PurePath):
+        return str
+    if issubclass(kind, enum.Enum):
+        return operator.attrgetter("value")
+    if issubclass(kind, set | frozenset):
+        return functools.partial(sorted, key=repr)  # A repeated request must have the same bytes in every process.
+    if dataclasses.is_dataclass(kind):
+        names = [field.name for field in dataclasses.fields(kind) if field.init]
+        return lambda value: {name: getattr(value, name) for name in names}
+    return _write_proxy
+
+
+def _write_proxy(value: object) -> object:
+    """A lazy object, such as Django's, has the __class__ of the value that it stands for."""
+    kind = value.__class__
+    if is_model(kind) or dataclasses.is_dataclass(kind) or (write := _writer(kind)) is _write_proxy:
+        raise TypeError(f"{type(value).__name__} is not supported")
+    return write(value)
 
 
 def _format_duration(value: timedelta) -> str:
@@ -108,7 +135,7 @@ def _parse_duration(text: str) -> timedelta:
 def parse(data: bytes, name: str) -> Any:
     """Parses JSON, or raises TypeError. Empty data is None."""
     try:
-        return json.loads(data.decode(), parse_constant=_reject_constant) if data else None
+        return _DECODER.decode(data.decode()) if data else None
     except (ValueError, RecursionError) as error:
         raise TypeError(f"{name} is not JSON: {error}") from None
 
@@ -117,28 +144,52 @@ def _reject_constant(name: str) -> NoReturn:
     raise ValueError(f"{name} is not a number")
 
 
+_DECODER = json.JSONDecoder(parse_constant=_reject_constant)
+
+
 def convert(value: Any, hint: Any, path: str) -> Any:
     """Returns a parsed JSON value as the type hint, or raises TypeError. Hints that are not classes, such as a TypeVar, accept anything."""
-    if type(value) is hint or hint is Any:
-        return value
-    if (hint := resolve(hint)) is Any or type(value) is hint:
-        return value
-    origin = typing.get_origin(hint) or hint
+    return value if type(value) is hint else _converter(hint)(value, path)
+
+
+@cache_by_identity
+def _converter(hint: Any) -> _Converter:
+    """Interprets a hint once. The hints inside it are interpreted when a value needs them, because they may be recursive."""
+    hint = resolve(hint)
+    origin = origin_of(hint)
+    if hint is Any:
+        return _unchanged
     if is_union(hint):
-        return _convert_union(value, hint, path)
+        return _union_converter(hint)
     if origin is typing.Literal:
-        for choice in typing.get_args(hint):
-            plain = choice.value if isinstance(choice, enum.Enum) else choice
+        return _literal_converter(hint)
+    if is_model(origin):
+        return _model_converter(origin)
+    if is_named_tuple(origin) or origin is tuple:
+        return _tuple_converter(hint)
+    if origin in (*LISTS, *_SETS, set, frozenset):
+        return _list_converter(hint)
+    if origin in (*DICTS, collections.OrderedDict, collections.Counter):
+        return _dict_converter(hint)
+    if hasattr(origin, "__required_keys__") or dataclasses.is_dataclass(origin):
+        return _object_converter(hint)
+    return _scalar_converter(hint)
+
+
+def _unchanged(value: Any, path: str) -> Any:
+    return value
+
+
+def _literal_converter(hint: Any) -> _Converter:
+    choices = [(choice.value if isinstance(choice, enum.Enum) else choice, choice) for choice in typing.get_args(hint)]
+
+    def read(value: Any, path: str) -> Any:
+        for plain, choice in choices:
             if type(plain) is type(value) and plain == value:
                 return choice
         raise _mismatch(value, hint, path, unknown=_resembles(value, typing.get_args(hint)))
-    if is_model(origin):
-        return _convert_model(value, origin, path)
-    if isinstance(value, list):
-        return _convert_list(value, hint, path)
-    if isinstance(value, dict):
-        return _convert_dict(value, hint, path)
-    return _convert_scalar(value, origin, path)
+
+    return read
 
 
 def _resembles(value: Any, choices: collections.abc.Iterable[Any]) -> bool:
@@ -152,98 +203,191 @@ def union_members(value: Any, hint: Any) -> list[Any]:
     return sorted(members, key=lambda member: member is not type(value))
 
 
-def _convert_union(value: Any, hint: Any, path: str) -> Any:
-    errors = []
-    for member in union_members(value, hint):
-        try:
-            return convert(value, member, path)
-        except TypeError as error:
-            errors.append(error)
+def _union_converter(hint: Any) -> _Converter:
+    members_by_type: dict[type, list[tuple[_Converter, Any]]] = {}
+
+    def read(value: Any, path: str) -> Any:
+        if (members := members_by_type.get(kind := type(value))) is None:
+            members = [(_converter(member), tags_of(member).items() if kind is dict else ()) for member in union_members(value, hint)]
+            members_by_type[kind] = members
+        errors, skipped = [], []
+        for member, tags in members:
+            for key, texts in tags:
+                if key in value and value[key] not in texts:  # It would fail, and its error is expensive and rarely needed.
+                    skipped.append(member)
+                    break
+            else:
+                try:
+                    return member(value, path)
+                except TypeError as error:
+                    errors.append(error)
+        for member in skipped:
+            try:
+                return member(value, path)
+            except TypeError as error:
+                errors.append(error)
+        raise _union_error(value, hint, path, errors)
+
+    return read
+
+
+def _union_error(value: Any, hint: Any, path: str, errors: list[TypeError]) -> TypeError:
     if len(errors) == 1:
-        raise errors[0]
+        return errors[0]
     # Members of another JSON type say nothing. One that knows all of an object's fields and tags is the one that was meant.
     causes = [error for error in errors if isinstance(error, UnknownArgument) or not str(error).startswith(f"{path} must be ")]
-    raise _mismatch(value, hint, path, unknown=bool(causes) and all(isinstance(error, UnknownArgument) for error in causes))
+    return _mismatch(value, hint, path, unknown=bool(causes) and all(isinstance(error, UnknownArgument) for error in causes))
 
 
-def _convert_model(value: Any, model: Any, path: str) -> Any:
+def _model_converter(model: Any) -> _Converter:
+    is_standard = has_standard_method(model, "model_validate_json")
+
+    def read(value: Any, path: str) -> Any:
+        try:
+            # A strict model accepts a date as a string only in JSON.
+            if is_standard:
+                return model.__pydantic_validator__.validate_json(_to_json(value))
+            return model.model_validate_json(json.dumps(value))
+        except ValueError as error:
+            problems = typing.cast(Any, error).errors()
+            kind = UnknownArgument if any(problem["type"] in _UNKNOWN_TO_MODEL for problem in problems) else TypeError
+            place = ".".join(map(str, (path, *problems[0]["loc"])))
+            raise kind(f"{path} is not a valid {model.__name__}: {place}: {problems[0]['msg']}") from None
+
+    return read
+
+
+def _to_json(value: Any) -> Any:
+    """Uses pydantic's writer, which is several times as fast for a small value."""
     try:
-        return model.model_validate_json(json.dumps(value))  # A strict model accepts a date as a string only in JSON.
-    except ValueError as error:
-        problems = typing.cast(Any, error).errors()
-        kind = UnknownArgument if any(problem["type"] in _UNKNOWN_TO_MODEL for problem in problems) else TypeError
-        place = ".".join(map(str, (path, *problems[0]["loc"])))
-        raise kind(f"{path} is not a valid {model.__name__}: {place}: {problems[0]['msg']}") from None
+        return sys.modules["pydantic_core"].to_json(value)
+    except ValueError:  # The value is deeply nested or has invalid text, which the validation explains better.
+        return json.dumps(value)
 
 
-def _convert_scalar(value: Any, hint: Any, path: str) -> Any:
-    try:
-        if hint is float and type(value) is int:
-            return float(value)
-        if hint in _FROM_TEXT and isinstance(value, str):
-            return _FROM_TEXT[hint](value)
-        if issubclass(hint, PurePath) and isinstance(value, str):
-            return hint(value)
-        if hint is timedelta and isinstance(value, str):
-            return _parse_duration(value)
-        if hint is Decimal and type(value) in (int, float):
-            return Decimal(str(value))
-        if issubclass(hint, enum.Enum) or (type(value) in (str, int) and hint is not bool and issubclass(hint, type(value))):
-            return typing.cast(Any, hint)(value)
-    except (ValueError, ArithmeticError):
-        pass
-    raise _mismatch(value, hint, path, unknown=issubclass(hint, enum.Enum) and _resembles(value, hint))
+def _scalar_converter(hint: Any) -> _Converter:
+    origin = origin_of(hint)
+    readers = {kind: reader for kind in SCALARS if (reader := _scalar_reader(origin, kind))}
 
-
-def _convert_list(value: list[Any], hint: Any, path: str) -> Any:
-    origin, parameters = typing.get_origin(hint) or hint, typing.get_args(hint) or (Any, ...)
-    if is_named_tuple(origin):
-        return _convert_named_tuple(value, hint, path)
-    if origin in _SETS:
-        origin = set
-    if origin is tuple and parameters[-1] is not ...:
-        if len(value) != len(parameters):
+    def read(value: Any, path: str) -> Any:
+        if type(value) is origin:
+            return value
+        try:
+            if reader := readers.get(type(value)):
+                return reader(value)
+        except (ValueError, ArithmeticError):
+            pass
+        if type(value) not in SCALARS:
             raise _mismatch(value, hint, path)
-        return tuple(convert(item, parameters[index], f"{path}[{index}]") for index, item in enumerate(value))
-    if origin not in (*_LISTS, tuple, set, frozenset):
-        raise _mismatch(value, hint, path)
-    items = [convert(item, parameters[0], f"{path}[{index}]") for index, item in enumerate(value)]
-    return items if origin in _LISTS else origin(items)
+        raise _mismatch(value, origin, path, unknown=issubclass(origin, enum.Enum) and _resembles(value, origin))
+
+    return read
 
 
-def _convert_named_tuple(value: list[Any], hint: Any, path: str) -> Any:
-    origin, hints = origin_of(hint), item_hints(hint)
-    if not len(hints) - len(origin._field_defaults) <= len(value) <= len(hints):
-        raise _mismatch(value, hint, path, unknown=len(value) > len(hints))
-    return origin(*(convert(item, hints[index], f"{path}[{index}]") for index, item in enumerate(value)))
+def _scalar_reader(target: Any, kind: type) -> Callable[[Any], Any] | None:
+    """Returns the function that makes an instance of target from a JSON value of a kind, if there is one."""
+    if target in _FROM_TEXT and kind is str:
+        return _FROM_TEXT[target]
+    if target is timedelta and kind is str:
+        return _parse_duration
+    if target is Decimal and kind in (int, float):
+        return lambda value: Decimal(str(value))
+    is_subclass = kind in (str, int) and target is not bool and issubclass(target, kind)
+    is_wider = (target is float and kind is int) or (issubclass(target, PurePath) and kind is str)
+    return target if is_subclass or is_wider or issubclass(target, enum.Enum) else None
 
 
-def _convert_dict(value: dict[str, Any], hint: Any, path: str) -> Any:
-    origin: Any = typing.get_origin(hint) or hint
-    if origin in (*_DICTS, collections.OrderedDict, collections.Counter):
-        key_hint, item_hint, *_ = (*typing.get_args(hint), Any, Any)
-        items = {_convert_key(key, key_hint, path): convert(item, item_hint, f"{path}[{key!r}]") for key, item in value.items()}
-        return items if origin in _DICTS else origin(items)
-    is_typed_dict = hasattr(origin, "__required_keys__")
-    if not is_typed_dict and not dataclasses.is_dataclass(origin):
-        raise _mismatch(value, hint, path)
-    hints = field_hints(hint)
-    fields = {key: convert(item, hints.get(key, Any), f"{path}.{key}") for key, item in value.items()}
-    try:
-        return origin(**fields)
-    except (TypeError, ValueError) as error:
-        kind = UnknownArgument if value.keys() - origin.__dataclass_fields__.keys() else TypeError
-        raise kind(f"{path} is not a valid {origin.__name__}: {error}") from None
+def _list_converter(hint: Any) -> _Converter:
+    origin, item_hint = origin_of(hint), resolve((*typing.get_args(hint), Any)[0])
+    collect = list if origin in LISTS else set if origin in _SETS else origin
+    exact = {item_hint} if isinstance(item_hint, type) else set()
+
+    def read(value: Any, path: str) -> Any:
+        if type(value) is not list:
+            raise _wrong_kind(value, hint, path)
+        if item_hint is not Any and not exact.issuperset(map(type, value)):
+            read_item = _converter(item_hint)
+            value = [read_item(item, f"{path}[{index}]") for index, item in enumerate(value)]
+        return collect(value)
+
+    return read
+
+
+def _tuple_converter(hint: Any) -> _Converter:
+    origin = origin_of(hint)
+    hints = typing.get_args(hint) or (Any, ...) if origin is tuple else item_hints(hint)
+    if hints and hints[-1] is ...:
+        return _list_converter(hint)
+    required = len(hints) - len(getattr(origin, "_field_defaults", ()))
+
+    def read(value: Any, path: str) -> Any:
+        if type(value) is not list:
+            raise _wrong_kind(value, hint, path)
+        if not required <= len(value) <= len(hints):
+            raise _mismatch(value, hint, path, unknown=origin is not tuple and len(value) > len(hints))
+        if tuple(map(type, value)) != hints:
+            value = [convert(item, hints[index], f"{path}[{index}]") for index, item in enumerate(value)]
+        return tuple(value) if origin is tuple else origin(*value)
+
+    return read
+
+
+def _dict_converter(hint: Any) -> _Converter:
+    origin = origin_of(hint)
+    key_hint, item_hint, *_ = map(resolve, (*typing.get_args(hint), Any, Any))
+    exact = {item_hint} if isinstance(item_hint, type) else set()
+    has_text_keys, collect = key_hint in (str, Any), dict if origin in DICTS else origin
+
+    def read(value: Any, path: str) -> Any:
+        if type(value) is not dict:
+            raise _wrong_kind(value, hint, path)
+        if not has_text_keys or (item_hint is not Any and not exact.issuperset(map(type, value.values()))):
+            read_item = _converter(item_hint)
+            value = {
+                key if has_text_keys else _convert_key(key, key_hint, path): read_item(item, f"{path}[{key!r}]")
+                for key, item in value.items()
+            }
+        return collect(value)
+
+    return read
+
+
+def _object_converter(hint: Any) -> _Converter:
+    """Converts to a dataclass or a TypedDict."""
+    origin, hints = origin_of(hint), field_hints(hint)
+    converters: dict[str, _Converter] = {}
+
+    def read(value: Any, path: str) -> Any:
+        if type(value) is not dict:
+            raise _wrong_kind(value, hint, path)
+        fields = value.copy()
+        for key, item in value.items():
+            if key in hints and type(item) is not hints[key]:
+                if key not in converters:
+                    converters[key] = _converter(hints[key])
+                fields[key] = converters[key](item, f"{path}.{key}")
+        try:
+            return origin(**fields)
+        except (TypeError, ValueError) as error:
+            kind = UnknownArgument if value.keys() - origin.__dataclass_fields__.keys() else TypeError
+            raise kind(f"{path} is not a valid {origin.__name__}: {error}") from None
+
+    return read
 
 
 def _convert_key(key: str, hint: Any, path: str) -> Any:
     """JSON writes every key as a string."""
     try:
-        return convert(key, hint, f"a key of {path}")
+        if hint is not int:
+            return convert(key, hint, f"a key of {path}")
     except TypeError as error:
         if isinstance(error, UnknownArgument) and not key.lstrip("-").isdigit():
             raise
-        return convert(parse(key.encode(), f"the key {key!r} of {path}"), hint, f"a key of {path}")
+    return convert(parse(key.encode(), f"the key {key!r} of {path}"), hint, f"a key of {path}")
+
+
+def _wrong_kind(value: Any, hint: Any, path: str) -> TypeError:
+    return _mismatch(value, origin_of(hint) if type(value) in SCALARS else hint, path)
 
 
 def _mismatch(value: Any, hint: Any, path: str, *, unknown: bool = False) -> TypeError:

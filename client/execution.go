@@ -68,7 +68,7 @@ type Execution struct {
 	Progress []byte
 	// Backoff is the delay that the job's retry policy applies if this attempt fails, and that RetryAfter would replace.
 	Backoff time.Duration
-	// AttemptTimeout is the time limit for this attempt, counted from ReceivedTime, or 0
+	// AttemptTimeout is the time limit for this attempt, counted from the call of the handler, or 0
 	// if there is none. The handler's context has the corresponding deadline.
 	AttemptTimeout time.Duration
 	// Step is the name of the workflow step, or empty if the execution is not one.
@@ -88,12 +88,12 @@ type Execution struct {
 	attempt                       uint32
 	atMostOnce                    bool
 
-	token string
-	lease time.Duration
-	// attemptDeadline is when the attempt times out, by the local clock. stopTimers frees
-	// the timers that enforce it. Both are zero without an attempt timeout.
+	token          string
+	lease, timeout time.Duration
+	// attemptDeadline is when the attempt times out, by the local clock. stopTimeout frees the timer that enforces it. Both are set, under
+	// mu, when an attempt with a timeout starts.
 	attemptDeadline time.Time
-	stopTimers      func()
+	stopTimeout     func()
 	// ctx is the handler's context, and cancel cancels it.
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -149,7 +149,7 @@ func newExecution(l *carillonv1.Lease, granted, now time.Time) *Execution {
 		isReplay: l.ReceivedOrder != nil, receivedOrder: l.GetReceivedOrder(), atMostOnce: l.GetAtMostOnce(),
 	}
 	if e.AttemptTimeout = l.GetAttemptTimeout().AsDuration(); e.AttemptTimeout > 0 {
-		e.attemptDeadline = now.Add(e.AttemptTimeout)
+		e.timeout = e.AttemptTimeout
 		lease = min(lease, e.AttemptTimeout) // until the first heartbeat, the server ends the lease at the timeout
 	}
 	e.confirmAfter = granted.Add(lease / 2)
@@ -223,7 +223,7 @@ type heartbeat struct {
 func (e *Execution) beat(capacity int) heartbeat {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	b := heartbeat{item: &carillonv1.HeartbeatItem{ExecutionId: e.id, LeaseToken: e.token, WorkerEnforcesTimeout: !e.attemptDeadline.IsZero()}}
+	b := heartbeat{item: &carillonv1.HeartbeatItem{ExecutionId: e.id, LeaseToken: e.token, WorkerEnforcesTimeout: e.timeout > 0}}
 	switch {
 	case e.changes == e.reported:
 	case e.progressInFlight != nil:

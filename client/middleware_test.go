@@ -152,7 +152,7 @@ func TestMetricsCountWhatTheWorkerDoes(t *testing.T) {
 		registry.MustRegister(m)
 		ids := jobsWithLeases(t, c, 3*time.Second, time.Hour, time.Hour, time.Hour)
 		release := make(chan struct{})
-		stop := work(t, c, client.WorkerConfig{Concurrency: 1, Prefetch: 3, Metrics: m}, func(ctx context.Context, e *client.Execution) ([]byte, error) {
+		stop := work(t, c, client.WorkerConfig{Concurrency: 1, Metrics: m}, func(ctx context.Context, e *client.Execution) ([]byte, error) {
 			switch {
 			case e.ID == ids[0] && e.Attempt == 1:
 				loseLease(s, e.ID)
@@ -166,8 +166,8 @@ func TestMetricsCountWhatTheWorkerDoes(t *testing.T) {
 		})
 		time.Sleep(time.Minute)
 		want(t, registry, map[string]float64{
-			"carillon_worker_prefetched{default}": 3, "carillon_worker_running{default}": 1, "carillon_worker_claimed_total{default}": 4,
-			"carillon_worker_claim_seconds": 2, "carillon_worker_claims_failed_total": 0,
+			"carillon_worker_prefetched{default}": 0, "carillon_worker_running{default}": 1, "carillon_worker_claimed_total{default}": 1,
+			"carillon_worker_claim_seconds": 1, "carillon_worker_claims_failed_total": 0,
 			"carillon_worker_completions_total": 0,
 		})
 		close(release)
@@ -177,7 +177,7 @@ func TestMetricsCountWhatTheWorkerDoes(t *testing.T) {
 		stop()
 		want(t, registry, map[string]float64{
 			"carillon_worker_prefetched{default}": 0, "carillon_worker_running{default}": 0, "carillon_worker_claimed_total{default}": 5,
-			"carillon_worker_leases_lost_total{default}": 1, "carillon_worker_claim_seconds": 3, "carillon_worker_claims_failed_total": 0,
+			"carillon_worker_leases_lost_total{default}": 1, "carillon_worker_claim_seconds": 5, "carillon_worker_claims_failed_total": 0,
 			"carillon_worker_completions_total": 4, "carillon_worker_handler_seconds{default}": 5,
 			"carillon_worker_ended_total{abandoned,default}": 1, "carillon_worker_ended_total{failed_final,default}": 1,
 			"carillon_worker_ended_total{succeeded,default}": 3,

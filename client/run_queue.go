@@ -4,12 +4,15 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 )
 
 // delivery is a claimed execution together with its handler's context.
 type delivery struct {
 	ctx       context.Context
 	execution *Execution
+	// startBy is when it stops waiting for a slot.
+	startBy time.Time
 }
 
 // runQueue limits how many handlers run at once. Prefetched executions wait in it,
@@ -20,9 +23,14 @@ type runQueue struct {
 	waiting []*delivery
 	// lingering has a function for each handler that waits in memory for a durable call, which makes it give up its slot.
 	lingering []*context.CancelFunc
+	// onOverdue receives all waiting deliveries when the first has waited for too long. expiry is the timer for that, or nil.
+	onOverdue func([]*delivery)
+	expiry    *time.Timer
 }
 
-func newRunQueue(slots int) *runQueue { return &runQueue{free: slots} }
+func newRunQueue(slots int, onOverdue func([]*delivery)) *runQueue {
+	return &runQueue{free: slots, onOverdue: onOverdue}
+}
 
 // join takes a handler slot for d and returns true, or queues d if none is free.
 func (l *runQueue) join(d *delivery) bool {
@@ -37,7 +45,24 @@ func (l *runQueue) join(d *delivery) bool {
 		return true
 	}
 	l.waiting = append(l.waiting, d)
+	if l.expiry == nil {
+		l.expiry = time.AfterFunc(time.Until(d.startBy), l.expire)
+	}
 	return false
+}
+
+func (l *runQueue) expire() {
+	var overdue []*delivery
+	l.mu.Lock()
+	if len(l.waiting) > 0 && time.Now().Before(l.waiting[0].startBy) {
+		l.expiry.Reset(time.Until(l.waiting[0].startBy))
+	} else {
+		overdue, l.waiting, l.expiry = l.waiting, nil, nil
+	}
+	l.mu.Unlock()
+	if len(overdue) > 0 {
+		l.onOverdue(overdue)
+	}
 }
 
 // linger calls giveUp when no slot is free, until stop is called. A full worker cannot tell whether jobs need a slot, because it does
@@ -57,12 +82,12 @@ func (l *runQueue) linger(giveUp context.CancelFunc) (stop func()) {
 	}
 }
 
-// leave gives up a handler slot. If a delivery is waiting, the slot passes to it and
+// leave gives up a handler slot. If a delivery is waiting and not overdue, the slot passes to it and
 // leave returns it; otherwise leave returns nil.
 func (l *runQueue) leave() *delivery {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.waiting) == 0 {
+	if len(l.waiting) == 0 || !time.Now().Before(l.waiting[0].startBy) {
 		l.free++
 		return nil
 	}

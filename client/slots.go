@@ -3,63 +3,52 @@ package client
 import (
 	"context"
 	"math"
-	"slices"
 	"sync"
 	"time"
-
-	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // slots limits how many executions a worker claims. Executions that are running or
 // prefetched (handling) are limited to concurrency plus prefetch. Those plus the ones
 // whose completion is unacknowledged (holding) may exceed that by one claim batch.
-// Only one goroutine may call wait.
-//
-// A crash costs the prefetched executions an attempt, so nothing is prefetched before
-// the worker has seen what its queues hold, or while they hold last attempts.
+// Only one goroutine may call wait and take.
 type slots struct {
-	mu       sync.Mutex
-	handling int
-	holding  int
+	concurrency, maxPrefetch, claimBatch int
 	// changed is signalled when at least wanted slots are free.
-	wanted  int
 	changed chan struct{}
 
-	concurrency, prefetch, claimBatch int
-
-	// The remaining fields change only on the goroutine that calls wait.
-	// toSee is how many more executions with attempts to spare must arrive before any are prefetched.
-	toSee                int
-	handlers, executions int
-	// A claim is worth sending when enough slots are free, and an exchange when a batch is.
-	enough, batch int
+	mu                        sync.Mutex
+	handling, holding, wanted int
+	pace                      claimPace
+	// prefetch follows from pace. isPrefetching means that the last claim got more than it had slots for.
+	prefetch      int
+	isPrefetching bool
+	// ended handlers have returned since the last claim was taken, at takenAt.
+	ended   int
+	takenAt time.Time
 }
 
-func newSlots(concurrency, prefetch, claimBatch int) *slots {
-	s := &slots{concurrency: concurrency, prefetch: prefetch, claimBatch: claimBatch, toSee: 1, changed: make(chan struct{}, 1)}
-	s.resize()
-	return s
+// claimSize is what a claim requests: total executions, of which prefetch have no free slot.
+type claimSize struct{ total, prefetch int }
+
+// atMost reduces the size to n, at the expense of the prefetched part first.
+func (c claimSize) atMost(n int) claimSize {
+	excess := max(0, c.total-n)
+	return claimSize{c.total - excess, max(0, c.prefetch-excess)}
 }
 
-// resize sets the limits. The caller must hold s.mu, unless s is new.
-func (s *slots) resize() {
-	prefetch := s.prefetch
-	if s.toSee > 0 {
-		prefetch = 0
-	}
-	s.handlers = s.concurrency + prefetch
-	s.executions, s.batch = s.handlers+s.claimBatch, min(s.handlers, s.claimBatch)
-	s.enough = max(1, s.batch/4)
-	if prefetch > 0 {
-		s.batch = min(s.batch, max(s.enough, prefetch/2)) // refill before the handlers run out of work
+func newSlots(concurrency, maxPrefetch, claimBatch int) *slots {
+	return &slots{
+		concurrency: concurrency, maxPrefetch: max(0, maxPrefetch), claimBatch: claimBatch, changed: make(chan struct{}, 1),
+		takenAt: time.Now(),
 	}
 }
 
-// free returns the number of free slots. The caller must hold s.mu.
-func (s *slots) free() int { return min(s.handlers-s.handling, s.executions-s.holding) }
+// free returns the number of free slots, minus that of the executions that wait for one. The caller must hold s.mu.
+func (s *slots) free() int {
+	return min(s.concurrency-s.handling, s.concurrency+min(s.concurrency+s.prefetch, s.claimBatch)-s.holding)
+}
 
-// want returns the number of free slots, and arranges for changed to be signalled when
-// n are free.
+// want returns free, and arranges for changed to be signalled when that is at least n.
 func (s *slots) want(n int) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -67,28 +56,42 @@ func (s *slots) want(n int) int {
 	return s.free()
 }
 
-// take fills slots with the leases of a claim.
-func (s *slots) take(leases []*carillonv1.Lease) {
+// take fills slots with the n leases of a claim, and returns how long they may wait. isBusy means that the claim has found a backlog at
+// its first try, which took roundTrip.
+func (s *slots) take(size claimSize, n int, isBusy bool, roundTrip time.Duration) (maxWait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.handling += len(leases)
-	s.holding += len(leases)
-	s.toSee = max(0, s.toSee-len(leases))
-	if slices.ContainsFunc(leases, (*carillonv1.Lease).GetLastChance) {
-		s.toSee = s.prefetch
+	now := time.Now()
+	if isBusy {
+		s.pace.observe(s.ended, now.Sub(s.takenAt), roundTrip)
+	} else {
+		s.pace = claimPace{}
 	}
-	s.resize()
+	s.ended, s.takenAt = 0, now
+	s.handling += n
+	s.holding += n
+	s.prefetch, s.isPrefetching = min(s.maxPrefetch, s.pace.prefetch()), n > size.total-size.prefetch
+	return s.pace.maxWait()
 }
 
-// handled records that a handler has returned, and settled that its completion is
-// done.
-func (s *slots) handled() { s.give(1, 0) }
-func (s *slots) settled() { s.give(0, 1) }
+// stopPrefetching forgets the pace, after executions have waited for too long.
+func (s *slots) stopPrefetching() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.pace, s.prefetch, s.isPrefetching = claimPace{}, 0, false
+}
 
-func (s *slots) give(handling, holding int) {
+// handled records that a handler has returned, skipped that an execution was given back before it started, and settled that the
+// completion of either is done.
+func (s *slots) handled() { s.give(1, 0, 1) }
+func (s *slots) skipped() { s.give(1, 0, 0) }
+func (s *slots) settled() { s.give(0, 1, 0) }
+
+func (s *slots) give(handling, holding, ended int) {
 	s.mu.Lock()
 	s.handling -= handling
 	s.holding -= holding
+	s.ended += ended
 	wake := s.free() >= s.wanted
 	s.mu.Unlock()
 	if !wake {
@@ -100,15 +103,35 @@ func (s *slots) give(handling, holding int) {
 	}
 }
 
-// wait blocks until a slot is free and returns the number of free slots. From then it
-// waits up to slotsLinger for enough of them, and up to batchLinger for a whole batch.
-// It returns early when ctx ends.
-func (s *slots) wait(ctx context.Context, batchLinger time.Duration) int {
-	s.await(ctx, 1, nil)
-	began := time.Now()
-	s.linger(ctx, s.enough, slotsLinger)
-	s.linger(ctx, s.batch, batchLinger-time.Since(began))
-	return s.want(math.MaxInt)
+// wait blocks until a claim is worth sending, and returns its size. It returns early when ctx ends.
+//
+// A worker that is prefetching claims when half of those executions have started. Any other waits for a free slot, and from then up to
+// slotsLinger for a quarter of them, and up to batchLinger for all.
+func (s *slots) wait(ctx context.Context, batchLinger time.Duration) claimSize {
+	for {
+		s.mu.Lock()
+		prefetch, isPrefetching := s.prefetch, s.isPrefetching
+		s.mu.Unlock()
+		if isPrefetching && prefetch > 0 {
+			s.await(ctx, -prefetch/2, nil)
+		} else {
+			s.await(ctx, 1, nil)
+			began, batch := time.Now(), min(s.concurrency, s.claimBatch)
+			s.linger(ctx, batch/4, slotsLinger)
+			s.linger(ctx, batch, batchLinger-time.Since(began))
+		}
+		if size := s.size(); size.total > 0 || ctx.Err() != nil {
+			return size
+		}
+	}
+}
+
+func (s *slots) size() claimSize {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.wanted = math.MaxInt
+	total := s.free() + s.prefetch
+	return claimSize{total, min(total, s.prefetch)}
 }
 
 func (s *slots) linger(ctx context.Context, n int, limit time.Duration) {

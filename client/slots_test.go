@@ -4,8 +4,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // A worker with 16 places, all taken, claims at once when four are free, and for fewer a linger after the first.
@@ -13,7 +11,7 @@ func TestSlotsComeTogether(t *testing.T) {
 	for freed, want := range map[int]time.Duration{1: slotsLinger, 3: slotsLinger, 4: 0} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSlots(16, 0, 16)
-			s.take(make([]*carillonv1.Lease, 16))
+			s.take(claimSize{total: 16}, 16, false, 0)
 			first := time.Now().Add(time.Minute)
 			time.AfterFunc(time.Minute, func() {
 				for range freed {
@@ -21,7 +19,7 @@ func TestSlotsComeTogether(t *testing.T) {
 					s.handled()
 				}
 			})
-			if free := s.wait(t.Context(), 0); free != freed || time.Since(first) != want {
+			if free := s.wait(t.Context(), 0).total; free != freed || time.Since(first) != want {
 				t.Errorf("%d free after %v, want %d after %v", free, time.Since(first), freed, want)
 			}
 		})

@@ -14,12 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/types/known/durationpb"
-
 	"connectrpc.com/connect/v2"
-
-	"github.com/carillon-scheduler/carillon/client/internal/transport"
-	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // Handler runs one attempt of an execution. A worker calls it concurrently, from up to
@@ -61,12 +56,10 @@ type WorkerConfig struct {
 	// claim always returns at least one execution if any is ready. Default: the
 	// server's limit of 3 MiB.
 	ClaimBytes int
-	// Prefetch is how many executions to claim beyond Concurrency, up to 1,000. It
-	// helps when handlers are much faster than a round trip to the server. Prefetched
-	// executions wait in the worker with their leases renewed, so other workers cannot
-	// run them. They are released if the worker stops before starting them, or if they
-	// have waited for a tenth of their attempt timeout. A crash costs them an attempt, so
-	// a last attempt is not prefetched. Default: 0.
+	// Prefetch limits how many executions a busy worker claims beyond Concurrency, up to 1,000.
+	// The worker takes only as many as it expects to start within a few round trips, and
+	// releases one that waits longer. Default: 250, or none if Gate is set. A negative value
+	// turns prefetching off.
 	Prefetch int
 	// Middleware wraps the handler. The first element is the outermost.
 	Middleware []Middleware
@@ -158,8 +151,11 @@ func NewWorker(c *Client, config WorkerConfig, handler Handler) *Worker {
 	if config.Concurrency == 0 {
 		config.Concurrency = 10
 	}
+	if config.Prefetch == 0 && config.Gate == nil {
+		config.Prefetch = defaultPrefetch
+	}
 	if config.ClaimBatch == 0 {
-		config.ClaimBatch = min(config.Concurrency+config.Prefetch, 1000)
+		config.ClaimBatch = min(config.Concurrency+max(0, config.Prefetch), 1000)
 	}
 	if config.Wait == 0 {
 		config.Wait = 30 * time.Second
@@ -203,7 +199,7 @@ func (c WorkerConfig) validate(handler Handler) *Error {
 		return invalid("queues", "want 1 to 64, have %d", len(c.Queues))
 	case c.Concurrency < 1 || c.Concurrency > 100_000:
 		return invalid("concurrency", "want 1 to 100,000, is %d", c.Concurrency)
-	case c.Prefetch < 0 || c.Prefetch > 1000:
+	case c.Prefetch > 1000:
 		return invalid("prefetch", "want at most 1,000, is %d", c.Prefetch)
 	case c.ClaimBatch < 1 || c.ClaimBatch > 1000:
 		return invalid("claim batch", "want 1 to 1,000, is %d", c.ClaimBatch)
@@ -312,168 +308,6 @@ func (w *Worker) Run(ctx context.Context) error {
 	defer unwatch()
 	r.stop()
 	return cmp.Or(err, context.Cause(stuck))
-}
-
-// claims is the claim loop: it claims executions whenever slots are free. If a
-// response is lost, the claim is retried with the same id and size, so that leases the
-// server already granted are recovered instead of left to expire.
-func (r *run) claims(ctx context.Context) error {
-	defer r.exchanger.follow(false)
-	defer r.claimLoop.idle()
-	id, n := newKey(), 0 // n is 0 until the claim is sent
-	var sent time.Time   // of the claim's first try
-	for failures, isFirst := 0, true; ; {
-		r.claimLoop.idle()
-		free := r.slots.wait(ctx, r.exchanger.linger())
-		if ctx.Err() != nil {
-			r.executions.Go(func() { r.reclaim(id, n) })
-			return nil
-		}
-		if n == 0 {
-			if free = r.gate(ctx, free); free < 1 {
-				continue
-			}
-			n, sent = min(free, r.worker.config.ClaimBatch), time.Now()
-		}
-		r.claimLoop.expectWithin(r.worker.config.Wait + 4*tryTimeout + claimLoopMargin)
-		req := r.worker.claimRequest(id, failures == 0, n)
-		res, err := r.exchangeOrClaim(r.atHome(ctx), req)
-		switch {
-		case err == nil:
-			r.claimLoop.setRefusal(nil)
-			r.logClaimRecovery()
-			id, n, failures = newKey(), 0, 0
-			r.exchanger.follow(res.GetSuggestExchange())
-			r.start(ctx, res, sent)
-		case ctx.Err() != nil:
-			r.executions.Go(func() { r.reclaim(id, n) })
-			return nil
-		case needsCredentials(err) && r.worker.client.options.token != nil:
-			failures++
-			r.claimLoop.setRefusal(err)
-			r.logClaimRefusal(claimDenied, err)
-			sleep(ctx, backoff(failures+4, 0))
-		case errors.Is(err, ErrServerTooOld):
-			failures++
-			r.claimLoop.setRefusal(err)
-			r.logClaimRefusal("cannot claim, retrying until the server is upgraded", err)
-			sleep(ctx, backoff(failures+4, 0))
-		case isFinal(err), isFirst && errors.Is(err, ErrTLS):
-			r.claimLoop.setRefusal(err)
-			return fmt.Errorf("claim executions: %w", err)
-		default:
-			failures++
-			r.log.Warn("claim failed", "error", err)
-			sleep(ctx, backoff(failures+4, 0))
-		}
-		isFirst = false
-	}
-}
-
-// gate returns how many of the free slots WorkerConfig.Gate admits, or 0 if ctx ended
-// while it waited.
-func (r *run) gate(ctx context.Context, free int) int {
-	if r.worker.config.Gate == nil {
-		return free
-	}
-	admitted := min(free, r.worker.config.Gate(ctx, free))
-	if admitted < 1 {
-		sleep(ctx, gateDelay)
-	}
-	if ctx.Err() != nil {
-		return 0
-	}
-	return admitted
-}
-
-// claimRequest returns a claim for n executions that does not wait.
-func (w *Worker) claimRequest(id string, firstTry bool, n int) *carillonv1.ClaimRequest {
-	req := &carillonv1.ClaimRequest{
-		Worker: w.config.Name, ClaimId: id, Queues: w.config.Queues, Weights: w.weights,
-		MaxExecutions: uint32(n), MaxBytes: uint32(w.config.ClaimBytes), FirstTry: firstTry,
-	}
-	if w.config.Lease > 0 {
-		req.Lease = durationpb.New(w.config.Lease)
-	}
-	return req
-}
-
-// exchangeOrClaim sends req in an exchange if it can, and otherwise as a long poll.
-func (r *run) exchangeOrClaim(ctx context.Context, req *carillonv1.ClaimRequest) (*carillonv1.ClaimResponse, error) {
-	if res := r.exchanger.try(ctx, req); res != nil {
-		r.metrics().claimFinished(len(res.GetLeases()), r.exchanger.roundTrip, nil)
-		return res, nil
-	}
-	if err := ctx.Err(); err != nil {
-		return nil, err
-	}
-	if !r.denialLogged.IsZero() { // a long poll would delay the news that the credentials are accepted
-		return r.claim(ctx, req, 0)
-	}
-	return r.claim(ctx, req, min(r.worker.config.Wait, transport.ProxySafeWait))
-}
-
-// claim calls Claim. It clears req.FirstTry if it sends req more than once.
-func (r *run) claim(ctx context.Context, req *carillonv1.ClaimRequest, wait time.Duration) (*carillonv1.ClaimResponse, error) {
-	req.Wait = durationpb.New(wait)
-	ctx, cancel := context.WithTimeout(ctx, wait+3*tryTimeout)
-	defer cancel()
-	c := r.worker.client
-	p := policy{try: wait + tryTimeout, retrying: func(failed *Error, address string, delay time.Duration) {
-		req.FirstTry = false
-		r.logClaimFailure(failed, address, delay)
-	}}
-	began := time.Now()
-	res, err := unary(ctx, c, p, c.workers.Claim, req)
-	if ctx.Err() == nil {
-		r.metrics().claimFinished(len(res.GetLeases()), time.Since(began), err)
-	}
-	return res, err
-}
-
-// logClaimFailure logs the first failed claim of an outage and suppresses the rest. It
-// runs on the claim loop's goroutine. Without a delay, another address has yet to be tried.
-func (r *run) logClaimFailure(failed *Error, address string, delay time.Duration) {
-	if r.claimFailing || delay == 0 {
-		return
-	}
-	r.claimFailing = true
-	r.log.Warn("claim failed, retrying until the server responds", "error", failed, "next", address, "delay", delay)
-}
-
-const claimDenied = "claim denied, retrying until the credentials are accepted: the worker needs the worker role for all its queues"
-
-// logClaimRefusal logs why a claim is refused, at most once per denialLogInterval. It runs
-// on the claim loop's goroutine.
-func (r *run) logClaimRefusal(message string, err error) {
-	if time.Since(r.denialLogged) < denialLogInterval {
-		return
-	}
-	r.denialLogged = time.Now()
-	r.log.Error(message, "queues", r.worker.config.Queues, "error", err)
-}
-
-func (r *run) logClaimRecovery() {
-	if r.claimFailing || !r.denialLogged.IsZero() {
-		r.claimFailing, r.denialLogged = false, time.Time{}
-		r.log.Info("claims are succeeding again")
-	}
-}
-
-// reclaim repeats a claim that shutdown interrupted, and releases any leases that the
-// server had granted for it. n is 0 if the claim was never sent.
-func (r *run) reclaim(id string, n int) {
-	if n == 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(r.work, drainTimeout)
-	defer cancel()
-	res, err := r.claim(ctx, r.worker.claimRequest(id, false, n), 0)
-	if err != nil {
-		r.log.Debug("could not recover the claim interrupted by shutdown", "error", err)
-		return
-	}
-	r.release(res.GetLeases())
 }
 
 // isFinal reports whether the server rejected the request itself, so that a retry

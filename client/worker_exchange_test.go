@@ -58,7 +58,7 @@ func (s *exchangeServer) drain(t *testing.T, result []byte, first ...time.Durati
 		}
 		return nil
 	})
-	defer work(t, s.client, client.WorkerConfig{}, func(context.Context, *client.Execution) ([]byte, error) {
+	defer work(t, s.client, client.WorkerConfig{Prefetch: -1}, func(context.Context, *client.Execution) ([]byte, error) {
 		running.Add(1)
 		defer running.Add(-1)
 		takes := 10 * time.Millisecond

@@ -47,8 +47,8 @@ func early(e *Execution) time.Duration { return interval(e) / 8 }
 // it. Short attempts need none. It reports whether the caller must wake the heartbeat loop.
 func (h *activeLeases) add(e *Execution, granted time.Time) (mustWake bool) {
 	at := granted.Add(interval(e))
-	if !e.attemptDeadline.IsZero() {
-		at = granted.Add(min(interval(e), e.AttemptTimeout/4))
+	if e.timeout > 0 {
+		at = granted.Add(min(interval(e), e.timeout/4))
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()

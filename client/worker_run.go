@@ -66,7 +66,7 @@ type run struct {
 func newRun(ctx context.Context, w *Worker, stop context.CancelCauseFunc) *run {
 	r := &run{worker: w, log: w.config.Logger.With("worker", w.config.Name), activeLeases: newActiveLeases(), claiming: ctx}
 	r.slots = newSlots(w.config.Concurrency, w.config.Prefetch, w.config.ClaimBatch)
-	r.runQueue = newRunQueue(w.config.Concurrency)
+	r.runQueue = newRunQueue(w.config.Concurrency, r.giveBackOverdue)
 	r.handler = wrapped(w.handler, w.config.Middleware)
 	r.work, r.endWork = context.WithCancel(context.WithoutCancel(ctx))
 	r.handling, r.endHandling = context.WithCancelCause(context.WithValue(stopping.Watch(r.work, ctx), stoppingKey{}, ctx.Done()))
@@ -90,9 +90,9 @@ func Stopping(ctx context.Context) <-chan struct{} {
 	return stopping
 }
 
-// start runs or queues the executions returned by a claim, which was first sent at the given time.
-func (r *run) start(ctx context.Context, claimed *carillonv1.ClaimResponse, sent time.Time) {
-	leases, granted := claimed.GetLeases(), sent.Add(claimed.GetWaited().AsDuration())
+// start runs or queues the executions returned by a claim.
+func (r *run) start(ctx context.Context, claim pendingClaim, claimed *carillonv1.ClaimResponse, isFirstTry bool) {
+	leases, granted := claimed.GetLeases(), claim.sent.Add(claimed.GetWaited().AsDuration())
 	if ctx.Err() != nil {
 		r.release(leases)
 		return
@@ -101,11 +101,12 @@ func (r *run) start(ctx context.Context, claimed *carillonv1.ClaimResponse, sent
 	if granted.After(now) { // the server's clock runs faster
 		granted = now
 	}
-	r.slots.take(leases)
+	isBusy := claimed.GetSuggestExchange() && claimed.GetWaited() == nil && isFirstTry
+	startBy := now.Add(r.slots.take(claim.size, len(leases), isBusy, now.Sub(claim.sent)))
 	r.reporter.first.Expect(len(leases)) // short handlers finish together
 	mustWake := false
 	for _, lease := range leases {
-		d := r.deliver(newExecution(lease, granted, now))
+		d := r.deliver(newExecution(lease, granted, now), startBy)
 		r.metrics().claimedOne(d.execution)
 		mustWake = r.activeLeases.add(d.execution, granted) || mustWake
 		r.handlers.Add(1)
@@ -113,9 +114,6 @@ func (r *run) start(ctx context.Context, claimed *carillonv1.ClaimResponse, sent
 		r.metrics().waits(d.execution, 1)
 		if r.runQueue.join(d) {
 			r.begin(d)
-		} else if lease.GetLastChance() && r.runQueue.remove(d.execution) != nil {
-			r.giveBack(d)
-			r.exchanger.follow(false) // until the release arrives, a crash would make it a dead letter
 		}
 	}
 	// The heartbeat loop is woken only now, so that the leases share one request.
@@ -127,7 +125,7 @@ func (r *run) start(ctx context.Context, claimed *carillonv1.ClaimResponse, sent
 }
 
 // deliver creates the context for e's handler.
-func (r *run) deliver(e *Execution) *delivery {
+func (r *run) deliver(e *Execution, startBy time.Time) *delivery {
 	ctx, cancel := context.WithCancelCause(r.handling)
 	e.cancel, e.client = cancel, r.worker.client
 	e.hasProgress = func() { r.activeLeases.scheduleProgress(e, time.Now()) }
@@ -135,13 +133,7 @@ func (r *run) deliver(e *Execution) *delivery {
 		e.log = newCapturedLog(func() { r.logs.enqueue(e) })
 		e.log.SetMuted(e.isReplay)
 	}
-	ctx = context.WithValue(traceOf(ctx, e), scopeKey{}, handlerScope{r, e})
-	d := &delivery{ctx: ctx, execution: e}
-	if !e.attemptDeadline.IsZero() {
-		r.limitAttempt(d)
-	}
-	e.ctx = d.ctx
-	return d
+	return &delivery{ctx: context.WithValue(traceOf(ctx, e), scopeKey{}, handlerScope{r, e}), execution: e, startBy: startBy}
 }
 
 // begin starts an execution that has a handler slot.
@@ -149,14 +141,23 @@ func (r *run) begin(d *delivery) {
 	r.metrics().waits(d.execution, -1)
 	r.metrics().began(d.execution)
 	r.executions.Add(1)
-	go r.execute(d.ctx, d.execution)
+	d.execution.ctx = d.execution.startTimeout(d.ctx)
+	go r.execute(d.execution.ctx, d.execution)
+}
+
+// giveBackOverdue releases the executions that wait behind long ones, so that other workers can run them.
+func (r *run) giveBackOverdue(waiting []*delivery) {
+	r.slots.stopPrefetching()
+	for _, d := range waiting {
+		r.giveBack(d)
+	}
 }
 
 // giveBack releases an execution whose handler never started. No attempt is counted,
 // unless its lease was lost or it was cancelled.
 func (r *run) giveBack(d *delivery) {
 	r.metrics().waits(d.execution, -1)
-	r.slots.handled()
+	r.slots.skipped()
 	r.handlers.Done()
 	e := d.execution
 	if errors.Is(context.Cause(d.ctx), ErrLeaseLost) {
@@ -164,7 +165,7 @@ func (r *run) giveBack(d *delivery) {
 		r.dropped(e)
 		return
 	}
-	r.reporter.report(&completion{item: releaseOf(e.id, e.token), done: func() { r.dropped(e) }})
+	r.reporter.resend(&completion{item: releaseOf(e.id, e.token), done: func() { r.dropped(e) }}) // it must not wait for an exchange
 }
 
 // dropped frees everything that the worker still holds for a finished execution.
@@ -172,8 +173,8 @@ func (r *run) dropped(e *Execution) {
 	r.activeLeases.remove(e)
 	r.slots.settled()
 	e.cancel(nil)
-	if e.stopTimers != nil {
-		e.stopTimers()
+	if e.stopTimeout != nil {
+		e.stopTimeout()
 	}
 	r.executions.Done()
 }

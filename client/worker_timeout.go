@@ -10,30 +10,16 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// prefetchShare is the reciprocal of the part of its attempt timeout that a prefetched
-// execution may spend waiting for a handler slot.
-const prefetchShare = 10
-
-// limitAttempt makes d's context expire at the attempt deadline, which needs no contact
-// with the server. The timeout runs from the claim, so a prefetched execution that
-// waits too long is released before it times out without having run.
-func (r *run) limitAttempt(d *delivery) {
-	e := d.execution
-	ctx, cancel := context.WithDeadlineCause(d.ctx, e.attemptDeadline, ErrAttemptTimeout)
-	d.ctx, e.stopTimers = ctx, cancel
-	if r.worker.config.Prefetch == 0 {
-		return
+// startTimeout begins e's attempt timeout, if it has one. It returns a context that expires then, which needs no contact with the server.
+func (e *Execution) startTimeout(ctx context.Context) context.Context {
+	if e.timeout == 0 {
+		return ctx
 	}
-	waiting := time.AfterFunc(time.Until(e.attemptDeadline)/prefetchShare, func() {
-		// While it is in the run queue, the execution keeps Run from returning.
-		if r.runQueue.remove(e) != nil {
-			r.giveBack(d)
-		}
-	})
-	e.stopTimers = func() {
-		waiting.Stop()
-		cancel()
-	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.attemptDeadline = time.Now().Add(e.timeout)
+	ctx, e.stopTimeout = context.WithDeadlineCause(ctx, e.attemptDeadline, ErrAttemptTimeout)
+	return ctx
 }
 
 // giveUp reports the timeout of a stuck handler, so that its job can be retried. The handler keeps its slot.
@@ -67,7 +53,9 @@ func timedOut(ctx context.Context, e *Execution) bool {
 // was renewed up to the attempt deadline cannot have expired, so the attempt has timed
 // out on the server slightly before it does here.
 func (e *Execution) whyLeaseEnded() error {
-	if !e.attemptDeadline.IsZero() && !e.Deadline().Before(e.attemptDeadline) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !e.attemptDeadline.IsZero() && !e.deadline.Before(e.attemptDeadline) {
 		return ErrAttemptTimeout
 	}
 	return ErrLeaseLost

@@ -29,7 +29,8 @@ func TestWorkerEnforcesTheAttemptTimeout(t *testing.T) {
 	id := create(t, s.Client(), client.Job{AttemptTimeout: time.Second})
 	s.Work(client.WorkerConfig{Queues: []string{"default"}}, func(ctx context.Context, e *client.Execution) ([]byte, error) {
 		deadline, _ := ctx.Deadline()
-		if e.AttemptTimeout != time.Second || !deadline.Equal(e.ReceivedTime.Add(time.Second)) || !e.Deadline().Equal(deadline) {
+		if e.AttemptTimeout != time.Second || deadline.Before(e.ReceivedTime.Add(time.Second)) || time.Until(deadline) > time.Second ||
+			!e.Deadline().Equal(deadline) {
 			t.Errorf("timeout %s, context deadline %s, lease deadline %s", e.AttemptTimeout, deadline, e.Deadline())
 		}
 		<-ctx.Done()
@@ -98,28 +99,5 @@ func TestTheTimeoutOfAStuckHandlerIsReportedOnce(t *testing.T) {
 	}
 	if len(deadLetters) > 0 {
 		t.Error("the dead letter was reported again when the handler returned")
-	}
-}
-
-func TestPrefetchedExecutionIsReleasedBeforeItTimesOut(t *testing.T) {
-	s := clienttest.Start(t)
-	create(t, s.Client(), client.Job{ID: "slow"})
-	s.Advance(time.Millisecond)
-	started := make(chan struct{})
-	defer work(t, s.Client(), client.WorkerConfig{Concurrency: 1, Prefetch: 1, Grace: -1}, func(ctx context.Context, _ *client.Execution) ([]byte, error) {
-		close(started)
-		<-ctx.Done()
-		return nil, ctx.Err()
-	})()
-	<-started
-	id := create(t, s.Client(), client.Job{ID: "waits", AttemptTimeout: time.Second})
-	s.Advance(time.Millisecond)
-	for range time.Tick(10 * time.Millisecond) {
-		if attempts := readExecution(t, s.Client(), id).GetAttempts(); len(attempts) > 0 && attempts[0].GetEndTime() != nil {
-			if got := attempts[0].GetOutcome(); got != carillonv1.Outcome_OUTCOME_RELEASED {
-				t.Errorf("outcome %s", got)
-			}
-			return
-		}
 	}
 }

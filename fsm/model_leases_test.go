@@ -30,6 +30,8 @@ type modelLease struct {
 	// limit is when the attempt times out, or 0. A change of leader postpones that, unless a heartbeat has arrived in an earlier
 	// grace period, whose end is then finalLimit.
 	limit, finalLimit int64
+	// prefetched means that losing the lease does not count.
+	prefetched bool
 	// enforced means that the worker enforces the limit, which then does not end the lease.
 	enforced bool
 	// graceStart is set while the lease is past its deadline: the change of leader that keeps it alive, plus the outages since.
@@ -104,8 +106,10 @@ func (m *modelTest) granted(leases []*storagev1.Execution, candidates []*modelEx
 		}
 		l := &modelLease{execution: e, fencing: m.fencing, start: m.now, length: modelLeaseMS, deadline: m.now + modelLeaseMS, level: m.level}
 		if timeout := cmp.Or(e.timeout, m.queueTimeout); timeout > 0 {
+			timeout += spec.PrefetchWaitMS(got)
 			l.limit, l.deadline = m.now+timeout, min(l.deadline, m.now+timeout)
 		}
+		l.prefetched = got.Prefetched
 		m.leases = append(m.leases, l)
 		e.attempt, e.awaited = e.attempt+1, nil
 		l.attempt, l.maxAttempts = e.attempt, e.maxAttempts
@@ -124,7 +128,26 @@ func (m *modelTest) granted(leases []*storagev1.Execution, candidates []*modelEx
 func (m *modelTest) claim() {
 	ready := m.executionsIn("ready")
 	picks := ready[m.intN(len(ready)):]
+	if len(picks) > 0 && len(ready)%3 == 0 {
+		m.prefetch(picks[0])
+		return
+	}
 	m.claimAtMost(bound.MaxBatch, picks[:min(len(picks), 1+m.intN(4))])
+}
+
+// prefetch claims e for a worker without a free slot. That may be refused, and must be if a lost lease would end e.
+func (m *modelTest) prefetch(e *modelExecution) {
+	r := m.must(&storagev1.Command{Claim: &storagev1.Claim{ClaimId: "c", Worker: "w", Picks: [][]byte{m.hint(e)}, Prefetch: true}})
+	if r.PrefetchRefused || e.isHeld() || m.expireIfLate(e) {
+		expectEqual(m, "leases", len(r.Leases), 0)
+		return
+	}
+	expectEqual(m, "leases", len(r.Leases), 1)
+	m.granted(r.Leases, []*modelExecution{e})
+	expectEqual(m, "prefetched", e.lease.prefetched, m.level >= bound.PrefetchLevel)
+	if e.lease.prefetched && (e.attempt-e.base >= e.lease.maxAttempts || e.lost > 0) {
+		m.t.Fatalf("prefetched %+v", e)
+	}
 }
 
 // claimAtMost claims executions, and expects leases for up to n of those that are ready and not held.
@@ -176,6 +199,10 @@ func (m *modelTest) expireLease(e *modelExecution) {
 	l := e.lease
 	end := max(l.deadline, cmp.Or(l.graceStart, m.leaderSince)+l.length)
 	switch timesOut := l.limit != 0 && l.limit <= end; {
+	case l.prefetched && (timesOut && !l.enforced && m.now >= m.timeoutOf(l) || !timesOut && m.now >= end):
+		m.reached["prefetched lease lost"]++
+		e.base, e.firstStart = e.base+1, 0
+		m.retry(e, 0)
 	case timesOut && m.now >= m.timeoutOf(l):
 		m.timeouts++
 		l.timedOut, e.lost = true, 0
@@ -203,7 +230,7 @@ func (m *modelTest) retry(e *modelExecution, delay int64) {
 		e.die(storagev1.DeadReason_DEAD_REASON_FAILED)
 	case e.maxLost > 0 && e.lost >= e.maxLost:
 		e.die(storagev1.DeadReason_DEAD_REASON_POISONED)
-	case e.attempt-e.base >= e.lease.maxAttempts, e.maxElapsed > 0 && m.now+delay > e.firstStart+e.maxElapsed:
+	case e.attempt-e.base >= e.lease.maxAttempts, e.maxElapsed > 0 && e.firstStart != 0 && m.now+delay > e.firstStart+e.maxElapsed:
 		e.die(storagev1.DeadReason_DEAD_REASON_FAILED)
 	case delay == 0:
 		e.state = "ready"

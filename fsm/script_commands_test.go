@@ -350,6 +350,7 @@ func buildAdvance(_ *script, a args) *storagev1.Command {
 func buildClaim(sc *script, a args) *storagev1.Command {
 	c := &storagev1.Claim{
 		ClaimId: a.str("claim", "c-"+a.str("worker", "w")), Worker: a.str("worker", "w"), LeaseMs: a.dur("lease", 0),
+		Prefetch: a.has("prefetch"),
 	}
 	prefix := keys.ReadyQueuePrefix(a.str("queue", "q"))
 	query.ScanReady(sc.s, prefix, keys.PrefixEnd(prefix), func(r result.ReadyRef) bool {

@@ -86,7 +86,7 @@ func (m *modelTest) claimTimers(n int, candidates []*modelExecution) (granted in
 
 // buildPick builds a claim of the timers of the jobs in timers=a,b, and of the keys of those in jobs=c,d.
 func buildPick(sc *script, a args) *storagev1.Command {
-	c := &storagev1.Claim{ClaimId: "c", Worker: "w", Queues: strings.Split(a.str("queues", "q"), ",")}
+	c := &storagev1.Claim{ClaimId: "c", Worker: "w", Queues: strings.Split(a.str("queues", "q"), ","), Prefetch: a.has("prefetch")}
 	for id := range strings.SplitSeq(a.str("timers", "-"), ",") {
 		c.Picks = append(c.Picks, timerKeys(sc.s, func(t keys.Timer) bool { return t.ID.JobID == id })...)
 	}

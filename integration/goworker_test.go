@@ -212,8 +212,7 @@ func TestW2GoWorkerThatThawsIsToldToStop(t *testing.T) {
 	}
 }
 
-// W11 and W3 together: the answers to the first claims are lost; each execution is delivered once, those that were prefetched
-// when the worker stops are given back.
+// W11 and W3 together: the responses to the first claims are lost. Each execution is delivered once, and finishes while the worker stops.
 func TestW11GoWorkerGetsTheSameLeasesAgain(t *testing.T) {
 	parallel(t)
 	s := startServer(t, "", "--shards", "4")
@@ -224,7 +223,7 @@ func TestW11GoWorkerGetsTheSameLeasesAgain(t *testing.T) {
 		return &carillonv1.JobSpec{Id: string(rune('a' + i)), Schedule: in(0), Retry: &carillonv1.RetryPolicy{MaxAttempts: 2}}
 	})
 	began, release := make(chan struct{}, 8), make(chan struct{})
-	stop := goWorker(t, s.addr, client.WorkerConfig{Queues: []string{"default"}, Concurrency: 2, Prefetch: 6},
+	stop := goWorker(t, s.addr, client.WorkerConfig{Queues: []string{"default"}, Concurrency: 2},
 		func(context.Context, *client.Execution) ([]byte, error) {
 			began <- struct{}{}
 			<-release
@@ -232,7 +231,6 @@ func TestW11GoWorkerGetsTheSameLeasesAgain(t *testing.T) {
 		}, client.WithTransport(n))
 	<-began
 	<-began
-	s.awaitStates(map[carillonv1.ExecutionState]int{leasedState: 8})
 	stopped := make(chan struct{})
 	go func() { stop(); close(stopped) }()
 	s.awaitStates(map[carillonv1.ExecutionState]int{leasedState: 2, readyState: 6}) // those that run go on

@@ -130,3 +130,21 @@ func TestAnExchangeOverREST(t *testing.T) {
 		t.Errorf("got %s", res)
 	}
 }
+
+func TestAClaimPrefetchesWhatCanWait(t *testing.T) {
+	s := newScene(t, 1)
+	for i := range 5 {
+		s.create(&carillonv1.JobSpec{Id: fmt.Sprint(i), Schedule: in(0)})
+	}
+	s.b.pass(1)
+	req := &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"default"}, MaxExecutions: 7, Prefetch: 5}
+	if res := must(s.Claim(t.Context(), req)); len(res.Leases) != 5 || !res.SuggestExchange {
+		t.Errorf("%d leases, and suggest_exchange is %t although the free slots are filled", len(res.Leases), res.SuggestExchange)
+	}
+	for _, invalid := range []*carillonv1.ClaimRequest{{MaxExecutions: 2, Prefetch: 3}, {Prefetch: 1, Wait: durationpb.New(time.Second)}} {
+		invalid.Worker, invalid.Queues = req.Worker, req.Queues
+		if _, err := s.Claim(t.Context(), invalid); err == nil || !strings.Contains(err.Error(), "prefetch") {
+			t.Errorf("%v fails with %v", invalid, err)
+		}
+	}
+}

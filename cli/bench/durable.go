@@ -35,8 +35,7 @@ func runSteps(ctx context.Context, s *session) ([]Result, error) {
 	return []Result{plain, r}, err
 }
 
-// createAndRun measures the creation and the first attempt of the session's jobs. A step waits for the server, so the workers run
-// all their executions at once instead of prefetching most of them.
+// createAndRun measures the creation and the first attempt of the session's jobs.
 func (s *session) createAndRun(ctx context.Context, variant string, suspends bool, body jobBody) (Result, error) {
 	s.log.Info("creating and running jobs", "n", s.n, "variant", variant)
 	r, l := s.result(s.n), newLedger(s.plan(s.n, at(time.Now())), s.n)
@@ -46,7 +45,7 @@ func (s *session) createAndRun(ctx context.Context, variant string, suspends boo
 		l.plan.queues[i] += "-" + strconv.FormatUint(l.plan.seed, 36)
 	}
 	w := newGoWorkers(s.endpoints.worker, l, s.log)
-	w.body, w.prefetch = body, 0
+	w.body = body
 	p, err := s.measure(ctx, func() error {
 		if err := createBatches(ctx, s.producers, &creates{plan: l.plan, ledger: l, print: &s.print}); err != nil {
 			return err

@@ -22,11 +22,8 @@ import (
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
-// Worker settings suited to handlers that take much less time than a request.
-const (
-	goLeases   = 1000
-	goPrefetch = 900
-)
+// goLeases is a worker's concurrency. It needs no prefetching, so the load is the same for the older server of a comparison.
+const goLeases = 1000
 
 // goWorkloads lists the workloads that support the Go client's worker.
 var goWorkloads = []string{"due", "lateness", "burst"}
@@ -40,8 +37,6 @@ type goWorkers struct {
 	body     jobBody
 	// count is the number of workers.
 	count int
-	// prefetch is how many of a worker's goLeases wait for a handler.
-	prefetch int
 
 	mu sync.Mutex
 	// handled holds, by ID, the executions whose completion has not been accepted yet.
@@ -56,8 +51,7 @@ type jobBody func(ctx context.Context, payload []byte) error
 func doNothing(context.Context, []byte) error { return nil }
 
 func newGoWorkers(e endpoint, l *ledger, log *slog.Logger) *goWorkers {
-	return &goWorkers{endpoint: e, ledger: l, log: log, body: doNothing, count: claimLoops, prefetch: goPrefetch,
-		handled: map[string]delivery{}}
+	return &goWorkers{endpoint: e, ledger: l, log: log, body: doNothing, count: claimLoops, handled: map[string]delivery{}}
 }
 
 // run works until ctx ends, which is not an error.
@@ -87,7 +81,7 @@ func (w *goWorkers) work(ctx context.Context, number int) error {
 	}
 	defer c.Close()
 	config := client.WorkerConfig{
-		Queues: w.ledger.plan.queues, Name: fmt.Sprint("bench-", number), Concurrency: goLeases - w.prefetch, Prefetch: w.prefetch, Logger: w.log,
+		Queues: w.ledger.plan.queues, Name: fmt.Sprint("bench-", number), Concurrency: goLeases, Prefetch: -1, Logger: w.log,
 	}
 	return client.NewWorker(c, config, w.handle).Run(ctx)
 }

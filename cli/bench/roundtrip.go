@@ -33,7 +33,7 @@ func runRoundTrip(ctx context.Context, s *session) ([]Result, error) {
 	t := &roundTrips{client: c, timeout: s.waits.stall, dueMS: make([]atomic.Int64, total)}
 	t.ledger = newLedger(s.plan(total, func(i int) int64 { return t.dueMS[i].Load() }), total)
 	worker := newGoWorkers(s.endpoints.worker, t.ledger, s.log)
-	worker.count, worker.prefetch = 1, 0
+	worker.count = 1
 
 	s.log.Info("creating jobs and waiting for each", "n", s.n)
 	var p phase

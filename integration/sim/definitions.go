@@ -76,6 +76,17 @@ func (in *entry) checkMaxAttempts(e *storagev1.Execution) {
 	}
 }
 
+// checkPrefetch checks that a lease is not prefetched if losing it would make a dead letter.
+func (in *entry) checkPrefetch(e *storagev1.Execution) {
+	if !e.Prefetched {
+		return
+	}
+	if spec.StartsOnce(e) || spec.AttemptsSpent(e) || spec.ConsecutiveLostLeases(e) > 0 {
+		in.c.fail("shard %d: %s is prefetched in attempt %d", in.shard, keys.ExecutionID(e), e.Attempt)
+	}
+	in.c.count(prefetched)
+}
+
 // checkOverlap checks S8 for a new lease: a job with safe defaults and an overlap policy has no other, whatever started either. An update
 // may have brought the policy while several executions were running, so jobs that have changed are left out.
 func (in *entry) checkOverlap(e *storagev1.Execution) {

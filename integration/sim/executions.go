@@ -15,8 +15,9 @@ func (in *entry) granted(leases []*storagev1.Execution) {
 	for _, e := range leases {
 		in.s.leases[e.Fencing] = &lease{
 			deadline: e.DeadlineMs, length: e.LeaseLengthMs, claimID: e.ClaimId, limited: in.limited(e),
-			leasedMS: e.LeasedMs, timeoutAt: in.attemptDeadline(e), graceStartMS: in.s.since,
+			leasedMS: e.LeasedMs, timeoutAt: in.attemptDeadline(e), graceStartMS: in.s.since, isPrefetched: e.Prefetched,
 		}
+		in.checkPrefetch(e)
 		in.checkMaxAttempts(e)
 		in.checkOnlyLease(e)
 		in.checkOverlap(e)
@@ -198,6 +199,10 @@ func (in *entry) lost(id keys.Identity, x *execution) {
 	l := in.s.leases[x.token]
 	if l == nil {
 		in.c.fail("S2: shard %d: %s lost a lease that it did not have", in.shard, id)
+		return
+	}
+	if l.isPrefetched && !l.workerEnforces && l.timeoutAt != 0 && l.timeoutAt <= max(l.deadline, l.graceStartMS+l.length) {
+		in.timedOut(id, x) // it is recorded as lost, because it may never have started
 		return
 	}
 	if end := max(l.deadline, l.graceStartMS+l.length); in.stampMS < end {

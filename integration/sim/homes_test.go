@@ -137,3 +137,35 @@ func TestARetriedClaimFindsItsLeasesAfterTheHomeHasMoved(t *testing.T) {
 		}
 	})
 }
+
+func TestAWorkerThatOnlyPrefetchesIsKeptByALeaderWithALastAttempt(t *testing.T) {
+	forBothKindsOfWorker(t, func(s *script, entry func() *node) {
+		shards := s.shardIDs()
+		s.fillShard(shards[0], 200)
+		item := s.definition("last", s.due())
+		for i := 0; s.shardOf(item.Tenant, item.JobId) != shards[1]; i++ {
+			item = s.definition(fmt.Sprint("last-", i), s.due())
+		}
+		longLease(item)
+		item.Template.AtMostOnce = true
+		s.ask(shards[1], &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{item}}})
+		s.pass(2 * second)
+
+		// Like a real worker, it has a free slot only after a claim that has brought nothing.
+		prefetch := 0
+		for i := range 4 * route.MaxHomeClaims {
+			var got []*storagev1.Execution
+			hasResponse := false
+			k := claim{id: fmt.Sprint("prefetch-", i), worker: "w", queues: []string{"q0"}, max: 1, prefetch: prefetch}
+			s.crew.claimAt(claimAttempt{entry(), 0, make(chan struct{})}, k, true, func(leases []*storagev1.Execution) {
+				got, hasResponse = leases, true
+			})
+			s.until("the claim has a response", func() bool { return hasResponse })
+			if prefetch = len(got); prefetch > 0 && got[0].JobId == item.JobId {
+				return
+			}
+			s.pass(50 * millisecond)
+		}
+		s.t.Error("the job that cannot be prefetched was never claimed")
+	})
+}

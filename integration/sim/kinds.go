@@ -144,6 +144,7 @@ const (
 	suspensionCrossedSplit
 	suspensionCrossedElection
 	extraRunWaited
+	prefetched
 	allKinds
 )
 
@@ -193,5 +194,6 @@ func (k Kind) String() string {
 		"failures of children undone by a requeue",
 		"children that outlived their parents", "parents resumed by their children",
 		"suspensions across a split", "suspensions across an election", "requeued or backfilled runs that waited for their job",
+		"leases prefetched",
 	}[k]
 }

@@ -109,6 +109,7 @@ type lease struct {
 	graceStartMS int64
 	// workerEnforces means that heartbeats may extend it beyond timeoutAt.
 	workerEnforces bool
+	isPrefetched   bool
 	limited
 }
 

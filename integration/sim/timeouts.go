@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -30,7 +31,7 @@ func (s *shardModel) putQueue(q *storagev1.QueueSettings) {
 // attemptDeadline checks T1: a new attempt has its job's timeout, or else its queue's. It returns the deadline, or 0.
 func (in *entry) attemptDeadline(e *storagev1.Execution) (want int64) {
 	if timeout := cmp.Or(e.Template.AttemptTimeoutMs, in.s.queues[e.Template.Queue].GetAttemptTimeoutMs()); timeout != 0 {
-		want = in.stampMS + timeout
+		want = in.stampMS + timeout + spec.PrefetchWaitMS(e)
 	}
 	if e.AttemptDeadlineMs != want {
 		in.c.fail("T1: shard %d: the attempt of %s times out at %d, want %d", in.shard, keys.ExecutionID(e), e.AttemptDeadlineMs, want)

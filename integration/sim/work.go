@@ -23,7 +23,8 @@ const claimTimeout = 5 * second
 type claim struct {
 	id, worker string
 	queues     []string
-	max        int
+	// prefetch is the part of max for which the worker has no free slot.
+	max, prefetch int
 }
 
 func (w *crew) newClaim(worker string) claim {
@@ -66,7 +67,9 @@ func (w *crew) completeAndClaim(j job, done *storagev1.Completion) {
 	n, polled := w.c.anyNode(), make(chan struct{})
 	ctx := backend.WithConcurrentPoll(context.Background(), polled)
 	w.tryAt(ctx, n, request{j.shard, w.completion(j, done), func() uint32 { return w.c.home(j) }, func(result.Result) {}})
-	w.claimAt(claimAttempt{n, 0, polled}, w.newClaim(done.Worker), true, w.workAll)
+	k := w.newClaim(done.Worker)
+	k.prefetch = min(k.max, w.claims%4)
+	w.claimAt(claimAttempt{n, 0, polled}, k, true, w.workAll)
 }
 
 // claim sends a claim to the poller of a random node or, half of the time, of its worker's home. Like the real client, it retries under
@@ -93,6 +96,9 @@ func (w *crew) claimAt(at claimAttempt, k claim, firstTry bool, got func([]*stor
 		c.after(c.between(50*millisecond, 200*millisecond), func() { w.claim(k, false, got) })
 		return
 	}
+	if k.prefetch > 0 {
+		at.wait = 0
+	}
 	call := &exchange{}
 	ctx, hangUp := context.WithCancel(call.context())
 	retry := func() {
@@ -112,7 +118,7 @@ func (w *crew) claimAt(at claimAttempt, k claim, firstTry bool, got func([]*stor
 		respond := retry // unless there is a response: the node may stop during the call
 		defer func() { c.after(c.between(100, 2*millisecond), respond) }()
 		leases, err := n.routing.poller.Poll(ctx, backend.PollRequest{
-			ClaimID: k.id, Worker: k.worker, Queues: k.queues, Max: k.max, Wait: at.wait, FirstTry: firstTry,
+			ClaimID: k.id, Worker: k.worker, Queues: k.queues, Max: k.max, Prefetch: k.prefetch, Wait: at.wait, FirstTry: firstTry,
 			InExchange: at.wait == 0, OnHome: func(store string) { w.homes[k.worker] = store },
 		})
 		close(at.polled)

@@ -3,6 +3,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,6 +39,7 @@ const (
 	defaultGrace         = 20 * time.Second
 	defaultKillAfter     = 10 * time.Second
 	defaultTempFailDelay = time.Minute
+	defaultPrefetch      = 250
 )
 
 // WorkCommand declares the work command.
@@ -66,6 +68,8 @@ func WorkCommand(dial connection.Dialer) *cmd.Command {
 			flags.Bool("capture-logs", "Store the program's standard output and error with each attempt, for 'executions logs' and the console"),
 			flags.Bool("no-result", "Do not make standard output the result; implies --capture-logs unless that is set to false"),
 			flags.Strings("items", "For `STEP=ANCESTOR`, give that workflow step the items of its ancestor as JSON lines in $CARILLON_ITEMS_FILE; repeatable"),
+			flags.Int("prefetch", "Claim up to `N` short executions before a slot is free; 0 turns this off").
+				Default(defaultPrefetch).In("worker:").Sets("prefetch"),
 		}, workerFlags(1)...),
 		Customize: func(built *cli.Command) {
 			usual := built.OnUsageError
@@ -80,6 +84,8 @@ func WorkCommand(dial connection.Dialer) *cmd.Command {
 			case !c.IsSet("queue") && slices.ContainsFunc(args, func(s string) bool { return strings.HasPrefix(s, "--queue") }):
 				return exit.Usagef(c, "--queue comes after the program, so it is passed to the program; use carillon work --queue QUEUE -- %s",
 					output.ShellWords(args[0]))
+			case c.Int("prefetch") < 0:
+				return exit.Usagef(c, "--prefetch must not be negative, is %d", c.Int("prefetch"))
 			}
 			logger, err := flags.NewLogger(c)
 			if err != nil {
@@ -107,6 +113,7 @@ func WorkCommand(dial connection.Dialer) *cmd.Command {
 			captures := c.Bool("capture-logs") || c.Bool("no-result") && !c.IsSet("capture-logs")
 			config := client.WorkerConfig{
 				Logger: logger, CaptureLogs: captures, StuckAfter: c.Duration("kill-after") + time.Minute, HealthCheck: runner.Health,
+				Prefetch: cmp.Or(c.Int("prefetch"), -1),
 			}
 			return runUntilSignals(c, dial, server, config, runner.Handle)
 		}),

@@ -33,7 +33,11 @@ func TestScripts(t *testing.T) {
 			num := func(key string) (n int) { d.MaybeScanArgs(t, key, &n); return n }
 			switch d.Cmd {
 			case "poll":
-				table.Add(&backend.PollRequest{ClaimID: d.CmdArgs[0].Key, Queues: []string{"q"}, Max: num("max"), MaxBytes: num("bytes")}, true, now)
+				req := backend.PollRequest{Queues: []string{"q"}, Max: num("max"), Prefetch: num("prefetch"), MaxBytes: num("bytes")}
+				req.ClaimID = d.CmdArgs[0].Key
+				table.Add(&req, true, now)
+			case "refuse":
+				table.ObservePrefetch(table.Find(d.CmdArgs[0].Key), &result.Result{PrefetchRefused: true}, now)
 			case "peer":
 				table.SetInterest(d.CmdArgs[0].Key, []string{"q"}, now)
 			case "ready":
@@ -76,6 +80,10 @@ func (*recorder) HasOpenShard() bool { return true }
 
 func (r *recorder) Take(p *Poll, s ready.Slice, most, freeBytes int) (n, size int) {
 	n, size = r.index.Picker.Take(new(ready.Claim), &s, most, freeBytes)
-	r.claims = append(r.claims, fmt.Sprint(p.Request.ClaimID, "=", n))
+	if p.IsPrefetching() {
+		r.claims = append(r.claims, fmt.Sprint(p.Request.ClaimID, "+", n))
+	} else {
+		r.claims = append(r.claims, fmt.Sprint(p.Request.ClaimID, "=", n))
+	}
 	return n, size
 }

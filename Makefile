@@ -209,6 +209,10 @@ bench-compare: $(RELEASE_BINARY) build ## Compare the checkout's speed with that
 	$(GO) build -o bin/compare ./integration/bench/compare
 	bin/compare -release $(RELEASE_BINARY) -release-name '$(RELEASE_NAME)' -checkout ./carillon $(COMPARE_FLAGS)
 
+.PHONY: bench-mixes
+bench-mixes: build ## Compare jobs that use ordinary features with plain ones (six minutes; needs Linux; MIXES_FLAGS=-h lists the options)
+	$(GO) run ./integration/bench/mixes -binary carillon $(MIXES_FLAGS)
+
 .PHONY: bench-features
 bench-features: build build-ts bin/.features/python bin/.features/node ## Time each feature in each SDK, beside Celery and BullMQ (ten minutes; FEATURES_FLAGS=-h lists the options)
 	$(GO) build -o bin/features ./integration/bench/features

@@ -56,7 +56,7 @@ var dependencyOwners = map[string]string{
 	"go.opentelemetry.io/...":                 "{client,rpc}/... cli/internal/serve internal/base/spans node node/internal/cluster node/route",
 	"github.com/{coreos/go-oidc,go-jose}/...": "node/internal/identity",
 	"github.com/aws/...":                      "backup/objstore internal/testutil/testserver",
-	"filippo.io/age/...":                      "backup/archive integration/compat",
+	"filippo.io/age/...":                      "backup/archive integration/{compat,bench/mixes}",
 	"github.com/jackc/...":                    "internal/base/dburl client/sqljobs/pgxjobs examples/go integration/bench/peers",
 	"github.com/go-sql-driver/...":            "internal/base/dburl",
 	"modernc.org/...":                         "internal/base/dburl integration/bench/features/programs/golang",

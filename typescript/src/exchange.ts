@@ -6,8 +6,10 @@ import type { ClaimResponse, CompleteItem, CompleteResult } from "./gen/carillon
 import { sizeOfLines } from "./logs.js";
 import { retryingKey, tryMs } from "./retry.js";
 
-/** The longest that a completion waits for the next claim. */
-const holdMs = 50;
+/** A completion waits for the next claim for this many round trips, within these bounds. A claim may be in flight when it arrives. */
+const holdRoundTrips = 4;
+const minHoldMs = 50;
+const maxHoldMs = 250;
 /** The longest that free slots wait for the others before an exchange. */
 const maxLingerMs = 20;
 /** Keeps exchanges well within the limits of the server and of common proxies. */
@@ -87,6 +89,7 @@ export class Exchanger {
     }
     this.#bytes = bytes;
     if (this.#held.push(completion) === 1) {
+      const holdMs = Math.min(Math.max(holdRoundTrips * this.#roundTripMs, minHoldMs), maxHoldMs);
       this.#timer = setTimeout(() => this.#take().forEach(this.#sendAlone), holdMs);
     }
   }

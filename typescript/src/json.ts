@@ -4,6 +4,9 @@ const utf8 = new TextDecoder("utf-8", { fatal: true });
 
 /** Encodes a value, and undefined as no bytes. It throws for the values that `JSON.stringify` would silently empty. */
 export function encodeJson(value: unknown): Uint8Array {
+  if (value === undefined) {
+    return new Uint8Array();
+  }
   const text = JSON.stringify(value, (_, inner: unknown) => {
     if (typeof inner === "number" && !Number.isFinite(inner)) {
       throw new TypeError(`JSON cannot represent ${inner}`);

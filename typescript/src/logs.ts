@@ -78,9 +78,12 @@ export class LogLines {
 
   /** Hands over the unsent lines. Later ones are discarded. */
   close(): LogLine[] {
+    this.onLines = undefined;
+    if (this.#last === 0n) {
+      return [];
+    }
     const lines = this.unsent();
     this.acknowledge(this.#last);
-    this.onLines = undefined;
     return lines;
   }
 

@@ -2,7 +2,7 @@ import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "./attempt-errors.js";
 import type { Delivery } from "./delivery.js";
-import { CompleteItemSchema, type CompleteItem } from "./gen/carillon/v1/worker_service_pb.js";
+import { CompleteItemSchema, type CompleteItem, type Succeeded } from "./gen/carillon/v1/worker_service_pb.js";
 import { Cancelled, ChildFailed, StepFailed, Suspended } from "./durable/types.js";
 import { CarillonError, isFinal, NeedsNewerServer, NeedsNewerWorker } from "./errors.js";
 import { awaitedKey } from "./keys.js";
@@ -15,9 +15,10 @@ const maxErrorBytes = 4096;
 const maxStackChars = 16 << 10;
 const weekMs = 7 * 24 * 3600 * 1000;
 
-/** The end of an attempt that succeeded. */
+/** The end of an attempt that succeeded. Nearly every job needs one, and `create` takes many times as long as a literal. */
 export function succeeded(e: Delivery, result: unknown): CompleteItem {
-  return item(e, { case: "succeeded", value: { result: resultBytes(e, result), lostChildren: e.lostChildren } });
+  const value: Succeeded = { $typeName: "carillon.v1.Succeeded", result: resultBytes(e, result), lostChildren: e.lostChildren ?? [] };
+  return { $typeName: "carillon.v1.CompleteItem", executionId: e.id, leaseToken: e.token, outcome: { case: "succeeded", value }, logs: [] };
 }
 
 /** Returns what is stored of a handler's result. The work is done, so a value of the wrong type must not fail the job. */

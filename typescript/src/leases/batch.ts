@@ -134,6 +134,14 @@ export class Batch {
     return this.#table.isSettled;
   }
 
+  /**
+   * Reports whether the thread may have work to do for these leases. As long as the event loop responds, it renews and reports them, and
+   * releases the prefetched ones. But it does not watch the timeout of a job that has a slot and waits for other handlers.
+   */
+  needsCheck(stalledAt: number): boolean {
+    return stalledAt >= this.receivedAt || this.#leases !== undefined || this.#table.hasWaiting(this.#terms.slots);
+  }
+
   get leases(): TrackedLease[] {
     return (this.#leases ??= this.#decode().map((lease, i) => new TrackedLease(lease, this.receivedAt, this.#terms, this.#table, i)));
   }

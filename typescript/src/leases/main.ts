@@ -81,8 +81,9 @@ function check(): void {
   batches.forEach((batch, id) => (batch.isSettled || !runs.has(batch.run)) && batches.delete(id));
   readNotes();
   const lasting = [...batches.values()].filter((batch) => now - batch.receivedAt >= checkMs);
+  const checked = lasting.some((batch) => batch.needsCheck(stalledAt)) ? lasting : [];
   for (const [run, { renewer, watchdog }] of runs) {
-    const leases = lasting.flatMap((batch) => (batch.run === run ? batch.leases : [])).filter((l) => l.stage !== Stage.Settled);
+    const leases = checked.flatMap((batch) => (batch.run === run ? batch.leases : [])).filter((l) => l.stage !== Stage.Settled);
     // A breakpoint looks like a blocked loop.
     if (watchdog.check(leases, now, pingedAt) && !settings.isDebugged && !isExiting) {
       void exit(leases);

@@ -3,7 +3,7 @@
  *
  * While a client has a running worker, the lease thread makes its network calls. Timeouts and pings therefore measure the server, and
  * the thread sees each lease as it arrives. Interceptors, retries and regular heartbeats stay with the application. The thread acts on
- * its own only when the application's event loop has stalled, and does not even decode the leases of most short jobs.
+ * its own only when the application's event loop has stalled, and does not even decode most leases.
  */
 import { ConnectError, type Code } from "@connectrpc/connect";
 import type { CompleteItem } from "../gen/carillon/v1/worker_service_pb.js";

@@ -36,6 +36,16 @@ export class LeaseTable {
     return index === this.size;
   }
 
+  /** Reports whether one of the first `count` leases has not started. */
+  hasWaiting(count: number): boolean {
+    for (let index = Math.min(count, this.size) - 1; index >= 0; index--) {
+      if (this.stage(index) === Stage.Waiting) {
+        return true;
+      }
+    }
+    return false;
+  }
+
   stage(index: number): Stage {
     return Atomics.load(this.#bytes, index * rowBytes);
   }

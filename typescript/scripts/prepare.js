@@ -1,7 +1,7 @@
 // Builds the package from a checkout, with nothing but Node.js and npm. npm runs it for `npm pack`, and when another project installs
 // this directory. In neither case does npm install the build tools first.
 import { execFileSync } from "node:child_process";
-import { copyFileSync, existsSync, readFileSync, rmSync } from "node:fs";
+import { copyFileSync, existsSync, readFileSync } from "node:fs";
 import process from "node:process";
 
 // The outer command's settings arrive in the environment, and these would send the tools elsewhere or leave them out.
@@ -16,7 +16,6 @@ const { dependencies, devDependencies } = JSON.parse(readFileSync("package.json"
 if (!Object.keys({ ...dependencies, ...devDependencies }).every((name) => existsSync(`node_modules/${name}`))) {
   npm("ci", "--ignore-scripts", ...installHere);
 }
-rmSync("dist/src", { recursive: true, force: true });
 npm("run", "generate", ...installHere);
 npm("run", "build", ...installHere, "--", "--project", "tsconfig.package.json");
 copyFileSync("../LICENSE", "LICENSE");

@@ -1,6 +1,6 @@
 /** Bearer tokens, for every platform. */
-import type { Interceptor } from "@connectrpc/connect";
 import { UnauthenticatedError } from "./errors.js";
+import { onAbort } from "./time.js";
 
 /**
  * An API token, the admin token or a JWT, or a function that returns one. The function is called before every request, so it should
@@ -16,14 +16,14 @@ export interface TokenOptions {
   allowPlaintextToken?: boolean;
 }
 
-/**
- * Returns the caller's interceptors, followed by one that adds the token if there is one. It comes last so that an interceptor that
- * logs requests does not see the token. Throws a TypeError if the token is malformed, or would be sent unencrypted to another machine.
- */
-export function interceptorsFor(urls: string[], options: TokenOptions & { interceptors?: Interceptor[] }): Interceptor[] {
-  const { token, interceptors = [] } = options;
+/** The value of the `Authorization` header, or a function that obtains it for a request. */
+export type Authorization = string | ((signal: AbortSignal) => Promise<string>);
+
+/** Returns undefined if there is no token. Throws a TypeError if it is malformed, or would be sent unencrypted to another machine. */
+export function authorizationFor(urls: string[], options: TokenOptions): Authorization | undefined {
+  const { token } = options;
   if (token === undefined) {
-    return interceptors;
+    return undefined;
   }
   const exposed = urls.map((url) => new URL(url)).find((url) => url.protocol === "http:" && !isLoopback(url.hostname));
   if (exposed !== undefined && options.allowPlaintextToken !== true) {
@@ -32,13 +32,7 @@ export function interceptorsFor(urls: string[], options: TokenOptions & { interc
         "or set allowPlaintextToken if something else encrypts the connection",
     );
   }
-  const source = typeof token === "function" ? token : parseToken(token);
-  const authenticate: Interceptor = (next) => async (request) => {
-    const header = new Headers(request.header);
-    header.set("Authorization", `Bearer ${typeof source === "string" ? source : await obtain(source, request.signal)}`);
-    return next({ ...request, header });
-  };
-  return [...interceptors, authenticate];
+  return typeof token === "function" ? async (signal) => `Bearer ${await obtain(token, signal)}` : `Bearer ${parseToken(token)}`;
 }
 
 /** Reports whether the host name of a parsed URL, in which IP addresses are canonical, is this machine. */
@@ -64,17 +58,19 @@ export function parseToken(text: unknown): string {
 /** Calls a token function. It stops waiting when the request is aborted or times out, even if the function ignores its signal. */
 async function obtain(source: Exclude<Token, string>, signal: AbortSignal): Promise<string> {
   signal.throwIfAborted();
-  const finished = new AbortController();
-  const aborted = new Promise((resolve) => {
-    signal.addEventListener("abort", resolve, { signal: finished.signal });
-  });
+  let stopListening = () => {};
   try {
-    return parseToken(await Promise.race([source(signal), aborted]));
+    const token = source(signal);
+    if (typeof token === "string") {
+      return parseToken(token);
+    }
+    const aborted = new Promise<void>((resolve) => (stopListening = onAbort(signal, resolve)));
+    return parseToken(await Promise.race([token, aborted]));
   } catch (cause) {
     signal.throwIfAborted();
     throw new UnauthenticatedError("the token function failed; the error's cause says why", { notApplied: true, cause });
   } finally {
-    finished.abort();
+    stopListening();
   }
 }
 

@@ -1,5 +1,5 @@
 /** The calls that carry a batch of items, and return one result for each. */
-import { create, isMessage, type DescMessage, type DescMethodUnary, type Message, type MessageShape } from "@bufbuild/protobuf";
+import { create, type DescMessage, type DescMethodUnary, type Message, type MessageShape } from "@bufbuild/protobuf";
 import type { UnaryResponse } from "@connectrpc/connect";
 import { CarillonError, elsewhere, proxyStatus } from "./errors.js";
 import type { ItemError } from "./gen/carillon/v1/errors_pb.js";
@@ -19,15 +19,15 @@ const methods = [
   journals.JournalService.method.recordJournal,
 ];
 
-const isBatch = (request: Message): request is BatchRequest => methods.some(({ input }) => isMessage(request, input));
+const requestTypes = new Set<string>(methods.map(({ input }) => input.typeName));
+const responseTypes = new Set<string>([ExchangeResponseSchema.typeName, ...methods.map(({ output }) => output.typeName)]);
+
+const isBatch = (request: Message): request is BatchRequest => requestTypes.has(request.$typeName);
 
 const emptyItem = () => create(jobs.CreateJobRequestSchema);
 
 function resultsOf(response: Message): BatchResponse["results"][number][] {
-  if (isMessage(response, ExchangeResponseSchema)) {
-    return response.results;
-  }
-  return methods.some(({ output }) => isMessage(response, output)) ? (response as BatchResponse).results : [];
+  return responseTypes.has(response.$typeName) ? (response as BatchResponse).results : [];
 }
 
 /** Reports whether the node could not get some of a batch's items to their shards. */

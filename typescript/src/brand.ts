@@ -5,6 +5,7 @@
 export function brand(types: Record<string, { prototype: object }>): void {
   for (const [name, type] of Object.entries(types)) {
     const mark = Symbol.for(`carillon.${name}`);
+    Object.defineProperty(type, "name", { value: name }); // A bundler may rename the class.
     Object.defineProperty(type.prototype, mark, { value: true });
     Object.defineProperty(type, Symbol.hasInstance, {
       value(this: unknown, value: unknown) {

@@ -198,7 +198,7 @@ export class Claims {
     }
     const { logger } = this.#worker.config;
     if (error instanceof ServerTooOld && !(this.#failure instanceof ServerTooOld)) {
-      logger.warn("claim failed, retrying until the server is upgraded", { error });
+      logger.warn(`claim failed, retrying until the server is upgraded: ${error.message}`);
     } else if (this.#failure === undefined) {
       logger.warn("claim failed, retrying until the server responds", { error });
     }

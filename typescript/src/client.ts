@@ -44,6 +44,11 @@ export interface ConnectOptions extends TokenOptions {
   onWarning?: WarningHandler;
   /** Whether calls spread over the nodes that lead shards when none leads most. Otherwise they prefer the first address. Default: true. */
   spread?: boolean;
+  /**
+   * Whether concurrent creates share requests. Turn it off if an interceptor or the token function depends on the caller's asynchronous
+   * context, because a shared request runs in that of only one caller. Default: true.
+   */
+  merge?: boolean;
 }
 
 /**
@@ -82,8 +87,8 @@ export class Carillon {
   readonly #close: () => void;
 
   /** Takes a transport per node, and what closes them. See `connect` of `/node` and `/web`. */
-  constructor(nodes: Transport[], close: () => void = () => {}, onWarning: WarningHandler = warningLogger(), spread = true) {
-    const transport = new RetryingTransport(withFailoverEpoch(nodes), onWarning, { spread });
+  constructor(nodes: Transport[], close: () => void = () => {}, onWarning: WarningHandler = warningLogger(), spread = true, merge = true) {
+    const transport = new RetryingTransport(withFailoverEpoch(nodes), onWarning, { spread, merge });
     this.jobs = createClient(JobService, transport);
     this.schedules = createClient(ScheduleService, transport);
     this.workers = createClient(WorkerService, transport);

@@ -9,9 +9,12 @@ import {
   CreateJobRequestSchema,
   CreateJobResponseSchema,
   type BatchCreateJobsRequest,
+  type BatchCreateJobsResult,
   type CreateJobRequest,
+  type CreateJobResponse,
 } from "./gen/carillon/v1/job_service_pb.js";
 import { currentHandlerScope, type HandlerScope } from "./result-waits.js";
+import type { ServerWarning } from "./warnings.js";
 
 /** The codes with which a server declines a create. */
 const refusals = new Set([
@@ -22,6 +25,33 @@ const refusals = new Set([
   Code.Unauthenticated,
   Code.PermissionDenied,
 ]);
+
+/** Estimates the encoded size of a create, without the cost of encoding it. */
+export function approximateBytes({ job }: CreateJobRequest): number {
+  let bytes = 0;
+  for (const part of job ? [job, ...job.steps] : []) {
+    bytes += 256 + (part.payload?.length ?? 0) + (part.payloadText?.length ?? 0) + (part.payloadJson?.length ?? 0);
+  }
+  return bytes;
+}
+
+/** Converts the result of a batch's item to what a single create returns or throws. */
+export function outcomeOf(item: BatchCreateJobsResult | undefined): CreateJobResponse | CarillonError {
+  switch (item?.result.case) {
+    case "receipt":
+      return { ...item.result.value, $typeName: CreateJobResponseSchema.typeName, warnings: item.warnings };
+    case "error":
+      return CarillonError.fromItem(item.result.value);
+    default:
+      return new CarillonError("the server sent neither a receipt nor an error", Code.Internal, { answered: true });
+  }
+}
+
+/** Returns the warnings of a batch's items, which are not in its headers if it has asked for details. */
+export function itemWarnings(response: Message): ServerWarning[] {
+  const results = isMessage(response, BatchCreateJobsResponseSchema) ? response.results : [];
+  return results.flatMap(({ warnings }) => warnings.map(({ code, message }) => ({ code, message })));
+}
 
 /** If a create or a batch may have been applied despite its error, adds what finds its jobs. Other requests are ignored. */
 export function addIdentity(error: CarillonError, request: Message | undefined): void {
@@ -53,7 +83,8 @@ function hasItemKeys(request: Message | undefined): request is BatchCreateJobsRe
   return isMessage(request, BatchCreateJobsRequestSchema) && !request.requestId;
 }
 
-function isAmbiguous(error: CarillonError): boolean {
+/** Reports whether a create may have been applied despite its error. */
+export function isAmbiguous(error: CarillonError): boolean {
   // With a retry hint, an earlier try has cleared notApplied.
   const isRefused = refusals.has(error.code) && error.retryAfterMs === undefined;
   return !error.notApplied && !isRefused;

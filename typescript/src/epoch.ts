@@ -1,4 +1,5 @@
 import { ConnectError, type Transport } from "@connectrpc/connect";
+import { headerOf, type ReadableHeader } from "./header.js";
 
 const name = "Carillon-Failover";
 const format = /^([\w-]{1,64})\/([1-9]\d{0,14})$/;
@@ -9,7 +10,7 @@ const format = /^([\w-]{1,64})\/([1-9]\d{0,14})$/;
  */
 export function withFailoverEpoch(nodes: Transport[]): Transport[] {
   let highest: { clusterId: string; epoch: number } | undefined;
-  const observe = (header: Headers) => {
+  const observe = (header: ReadableHeader) => {
     const match = format.exec(header.get(name) ?? "");
     if (match && (!highest || match[1] !== highest.clusterId || Number(match[2]) > highest.epoch)) {
       highest = { clusterId: match[1]!, epoch: Number(match[2]) };
@@ -28,7 +29,7 @@ export function withFailoverEpoch(nodes: Transport[]): Transport[] {
     async unary(method, signal, timeoutMs, header, input, values) {
       try {
         const response = await node.unary(method, signal, timeoutMs, withEpoch(header), input, values);
-        observe(response.header);
+        observe(headerOf(response));
         return response;
       } catch (thrown) {
         if (thrown instanceof ConnectError) {

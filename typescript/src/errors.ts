@@ -8,6 +8,7 @@ import {
   VersionConflictSchema,
   type ItemError,
 } from "./gen/carillon/v1/errors_pb.js";
+import type { ReadableHeader } from "./header.js";
 
 export { Code };
 
@@ -178,6 +179,11 @@ function newError(message: string, code: Code, details: Details): CarillonError 
   }
 }
 
+/** Returns a copy, for one of several jobs that an error has failed. */
+export function copyError(error: CarillonError): CarillonError {
+  return newError(error.message, error.code, error);
+}
+
 /** Codes by their names on the wire: `not_found` for `Code.NotFound`. */
 const codes = new Map(
   Object.entries(Code)
@@ -210,10 +216,14 @@ export function isTooLarge(e: CarillonError): boolean {
   return e.message === tooLarge;
 }
 
-/** Reports whether a response's headers, or a transport's error, are from a node that cannot reach a majority. */
-export function isIsolated(from: unknown): boolean {
-  const header = from instanceof ConnectError ? from.metadata : from;
-  return header instanceof Headers && header.get("Carillon-Isolated") === "true";
+/** Reports whether a response's headers are from a node that cannot reach a majority. */
+export function reportsIsolation(header: ReadableHeader): boolean {
+  return header.get("Carillon-Isolated") === "true";
+}
+
+/** Reports the same of a transport's error. */
+export function isIsolated(thrown: unknown): boolean {
+  return thrown instanceof ConnectError && reportsIsolation(thrown.metadata);
 }
 
 /** Reports whether another node may do better. */

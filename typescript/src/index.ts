@@ -9,7 +9,7 @@ export { CarillonError, Code, PermissionDeniedError, UnauthenticatedError, type 
 export { Execution, type StepItem } from "./execution.js";
 export type { JobOptions } from "./fields.js";
 export type { Handler } from "./handler.js";
-export { JobFailed, Kind, type Enqueued, type EnqueueOptions, type KindOptions } from "./kind.js";
+export { BatchError, JobFailed, Kind, type Enqueued, type EnqueueItem, type EnqueueOptions, type KindOptions } from "./kind.js";
 export { AttemptLog } from "./logs.js";
 export type { Middleware } from "./middleware.js";
 export { handlerHeader, route, type Route } from "./route.js";

@@ -1,6 +1,42 @@
 /** The JSON encoding of typed arguments and results. */
 
 const utf8 = new TextDecoder("utf-8", { fatal: true });
+const encoder = new TextEncoder();
+
+/** Deeper values take the general path, which detects cycles. */
+const maxPlainDepth = 32;
+
+/** Encodes a value if it consists only of what JSON preserves. That is the usual case, and needs none of the slower checks below. */
+export function tryEncodePlain(value: unknown): Uint8Array | undefined {
+  return isPreserved(value, maxPlainDepth) ? encoder.encode(JSON.stringify(value)) : undefined;
+}
+
+function isPreserved(value: unknown, depth: number): boolean {
+  if (!isObject(value)) {
+    return typeof value === "string" || typeof value === "boolean" || value === null || Number.isFinite(value);
+  }
+  if (depth === 0 || value.toJSON !== undefined) {
+    return false;
+  }
+  if (Array.isArray(value)) {
+    for (let i = 0; i < value.length; i++) {
+      if (!isPreserved(value[i], depth - 1)) {
+        return false;
+      }
+    }
+    return true;
+  }
+  if (!isPlain(value)) {
+    return false;
+  }
+  for (const key in value) {
+    const inner = value[key];
+    if (inner !== undefined && !isPreserved(inner, depth - 1)) {
+      return false;
+    }
+  }
+  return true;
+}
 
 /** Encodes a value, and undefined as no bytes. It throws for the values that `JSON.stringify` would silently empty. */
 export function encodeJson(value: unknown): Uint8Array {
@@ -16,7 +52,7 @@ export function encodeJson(value: unknown): Uint8Array {
     }
     return inner;
   });
-  return new TextEncoder().encode(text);
+  return encoder.encode(text);
 }
 
 /** Decodes a value, and no bytes as undefined. */

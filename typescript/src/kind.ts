@@ -4,14 +4,16 @@ import { timestampFromDate } from "@bufbuild/protobuf/wkt";
 import { NonRetryable } from "./attempt-errors.js";
 import { brand } from "./brand.js";
 import type { Carillon } from "./client.js";
+import { createMany } from "./create-many.js";
 import { CarillonError, Code, NeedsNewerWorker } from "./errors.js";
 import type { Execution } from "./execution.js";
 import { checkFields, type JobOptions } from "./fields.js";
 import { ExecutionState, type Execution as StoredExecution } from "./gen/carillon/v1/execution_pb.js";
 import { JobSpecSchema, StepSchema, type JobSpec } from "./gen/carillon/v1/job_pb.js";
-import type { CreateJobResponse } from "./gen/carillon/v1/job_service_pb.js";
+import { CreateJobRequestSchema, type CreateJobRequest, type CreateJobResponse } from "./gen/carillon/v1/job_service_pb.js";
+import { addJobIdentity } from "./identity.js";
 import { findIgnored } from "./ignored.js";
-import { decodeJson, encodeJson, findChange, findRounding, refuseChange } from "./json.js";
+import { decodeJson, encodeJson, findChange, findRounding, isObject, refuseChange, tryEncodePlain } from "./json.js";
 import { decodeResultKey } from "./keys.js";
 import { errorText } from "./outcome.js";
 import { isProtobuf, resultOf, unavailable } from "./result.js";
@@ -53,6 +55,11 @@ export interface EnqueueOptions extends JobOptions {
   signal?: AbortSignal;
 }
 
+/** One job of {@link Kind.enqueueMany}: its argument and its options. */
+export interface EnqueueItem<Args> extends Omit<EnqueueOptions, "signal"> {
+  args: Args;
+}
+
 /** A job that the server has accepted. */
 export interface Enqueued<Result> {
   id: string;
@@ -74,7 +81,21 @@ export class JobFailed extends Error {
   }
 }
 
-brand({ JobFailed });
+/** Thrown by {@link Kind.enqueueMany} if some of its jobs have failed. The others were created. */
+export class BatchError<Result = unknown> extends Error {
+  override readonly name = "BatchError";
+  /** The job or the error of each item, in order. */
+  declare readonly results: (Enqueued<Result> | CarillonError)[];
+
+  constructor(results: (Enqueued<Result> | CarillonError)[]) {
+    const failed = results.filter((result) => result instanceof CarillonError);
+    const first = `the first is at index ${results.indexOf(failed[0]!)}: ${failed[0]?.message}`;
+    super(`${failed.length} of ${results.length} jobs failed; ${first}`, { cause: failed[0] });
+    Object.defineProperty(this, "results", { value: results }); // A logger would print an enumerable property.
+  }
+}
+
+brand({ BatchError, JobFailed });
 
 /**
  * A kind of job, with the types of its argument and its result. Producers and workers share one declaration:
@@ -95,6 +116,8 @@ export class Kind<Args = void, Result = void> {
   readonly #parseResult: (value: unknown) => Result;
   readonly #hasParse: boolean;
   readonly #strict: boolean;
+  /** The job that the defaults alone describe. Copying it is much cheaper than building it again. */
+  #template: JobSpec | undefined;
 
   constructor(name: string, options: KindOptions<Args> & ResultOptions<Result> = {}) {
     if (typeof name !== "string" || name === "") {
@@ -114,13 +137,16 @@ export class Kind<Args = void, Result = void> {
    * and a colon, but its sequence key is not. Throws a TypeError if the argument cannot be encoded or the validator rejects it.
    */
   job(args: Args, options: JobOptions = {}): JobSpec {
+    return Object.assign(this.#specWithoutPayload(options), { payload: this.#encode(args) });
+  }
+
+  #specWithoutPayload(options: JobOptions): JobSpec {
     const given = Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
     const fields: JobOptions = { ...this.#defaults, ...given };
     checkFields(JobSpecSchema, fields, `kind "${this.name}"`);
     const routing: JobOptions["headers"] = fields.steps?.length ? {} : { [handlerHeader]: this.name }; // Steps would inherit the header.
     return create(JobSpecSchema, {
       ...fields,
-      payload: this.#encode(args),
       contentType: "application/json",
       retry: mergeRetry(this.#defaults.retry, options.retry),
       labels: { ...this.#defaults.labels, ...options.labels },
@@ -142,11 +168,33 @@ export class Kind<Args = void, Result = void> {
     return makeStep<Args>(this.name, this.#defaults, options, args === undefined ? undefined : this.#encode(args));
   }
 
-  /** Creates a job. It runs at once unless the options have a `schedule`. */
+  /** Creates a job. It runs at once unless the options have a `schedule`. Concurrent calls share requests. */
   async enqueue(carillon: Carillon, args: Args, options: EnqueueOptions = {}): Promise<Enqueued<Result>> {
-    const receipt = await carillon.jobs.createJob(this.#request(args, options), { signal: options.signal });
-    const { id, tenant, incarnation } = receipt;
-    return { id, receipt, result: (wait) => this.result(carillon, id, { ...wait, tenant, incarnation }) };
+    const { signal, ...fields } = options;
+    return this.#enqueued(carillon, await carillon.jobs.createJob(this.#request(args, fields), { signal }));
+  }
+
+  /**
+   * Creates any number of jobs, and returns them in order. If some fail, it throws a {@link BatchError}, which has the outcome of each.
+   * The jobs of a sequence are created in order, and after one has failed, the later ones fail too. If an item has an invalid argument or
+   * an unknown option, it throws a TypeError and creates nothing.
+   */
+  async enqueueMany(
+    carillon: Carillon,
+    items: Iterable<EnqueueItem<Args>>,
+    options: Pick<EnqueueOptions, "signal"> = {},
+  ): Promise<Enqueued<Result>[]> {
+    const [unknown] = Object.keys(options).filter((name) => name !== "signal");
+    if (unknown !== undefined) {
+      throw new TypeError(`enqueueMany: unknown option ${unknown}; a job's options belong in its item`);
+    }
+    const requests = [...items].map((item, index) => this.#itemRequest(item, index));
+    const outcomes = await createMany(carillon.jobs, requests, options.signal);
+    const results = outcomes.map((outcome) => (outcome instanceof CarillonError ? outcome : this.#enqueued(carillon, outcome)));
+    if (results.some((result) => result instanceof CarillonError)) {
+      throw new BatchError(results);
+    }
+    return results as Enqueued<Result>[];
   }
 
   /**
@@ -155,9 +203,9 @@ export class Kind<Args = void, Result = void> {
    * `idempotencyKey`, the create was interrupted and may not have been applied: repeat the call with both.
    */
   async enqueueAndWait(carillon: Carillon, args: Args, options: EnqueueOptions = {}): Promise<Result> {
-    const { signal } = options;
-    const request = { ...this.#request(args, options), wait: durationFromMs(createWaitMs) };
-    const schedule = request.job.schedule?.when.case;
+    const { signal, ...fields } = options;
+    const request = { ...this.#request(args, fields), wait: durationFromMs(createWaitMs) };
+    const schedule = request.job?.schedule?.when.case;
     if (schedule === "every" || schedule === "cron") {
       throw new CarillonError("a recurring job has no single result to wait for", Code.InvalidArgument, { notApplied: true });
     }
@@ -210,17 +258,53 @@ export class Kind<Args = void, Result = void> {
     };
   }
 
-  #request(args: Args, options: EnqueueOptions) {
+  #request(args: Args, options: Omit<EnqueueOptions, "signal">): CreateJobRequest {
     const { idempotencyKey, createBefore, ...fields } = options;
-    delete fields.signal;
-    return { job: this.job(args, fields), idempotencyKey, createBefore: createBefore && timestampFromDate(createBefore) };
+    const job = this.#newJob(args, fields);
+    const deadline = createBefore && timestampFromDate(createBefore);
+    return addJobIdentity(create(CreateJobRequestSchema, { job, idempotencyKey, createBefore: deadline }));
+  }
+
+  /** Returns what {@link job} does, as an object that nothing else refers to. */
+  #newJob(args: Args, options: JobOptions): JobSpec {
+    if (this.job !== originalJob) {
+      return { ...this.job(args, options) };
+    }
+    if (Object.keys(options).length > 0) {
+      return this.job(args, options);
+    }
+    const template = (this.#template ??= { ...this.#specWithoutPayload({}) });
+    // An interceptor may add labels and headers to the job.
+    return { ...template, payload: this.#encode(args), labels: { ...template.labels }, headers: { ...template.headers } };
+  }
+
+  #itemRequest(item: EnqueueItem<Args>, index: number): CreateJobRequest {
+    try {
+      if (!isObject(item) || !("args" in item)) {
+        throw new TypeError("want an object with the property args");
+      }
+      const { args, ...options } = item;
+      return this.#request(args, options);
+    } catch (cause) {
+      throw new TypeError(`item ${index}: ${(cause as Error).message}`, { cause });
+    }
+  }
+
+  #enqueued(carillon: Carillon, receipt: CreateJobResponse): Enqueued<Result> {
+    const { id, tenant, incarnation } = receipt;
+    return { id, receipt, result: (wait) => this.result(carillon, id, { ...wait, tenant, incarnation }) };
   }
 
   #encode(args: Args): Uint8Array {
     try {
-      const payload = encodeJson(args === undefined ? {} : args);
+      const sent = args === undefined ? {} : args;
+      const plain = tryEncodePlain(sent);
+      if (plain && !this.#hasParse) {
+        return plain;
+      }
+      const payload = plain ?? encodeJson(sent);
       const arrived = this.#decode(payload); // The validator must see what the worker will.
-      this.#check(findChange(args, arrived, "args"), "send plain JSON, or restore the value in parse");
+      this.#check(plain ? undefined : findChange(args, arrived, "args"), "send plain JSON, or restore the value in parse");
       this.#check(this.#findIgnored(payload, arrived), "declare it, or leave it out");
       return payload;
     } catch (cause) {
@@ -274,6 +358,9 @@ export class Kind<Args = void, Result = void> {
     }
   }
 }
+
+/** A subclass or a test may replace this method. */
+const originalJob: unknown = Reflect.get(Kind.prototype, "job");
 
 /** Reports whether a validator refused nothing but properties that it does not know, as the strict objects of Zod and Valibot do. */
 function hasOnlyUnknownKeys(error: unknown): boolean {

@@ -29,7 +29,7 @@ interface Config {
  * The transport to one address. It assumes that the address speaks HTTP/2, as a node does, and falls back to HTTP/1.1 if it turns out
  * not to, as many reverse proxies do. Through a forward proxy it always uses HTTP/1.1.
  */
-export class NegotiatingTransport implements Transport {
+export class NegotiatingTransport {
   readonly #config: Config;
   readonly #agent: Agent;
   readonly #http1: Transport;
@@ -76,12 +76,6 @@ export class NegotiatingTransport implements Transport {
     this.#current = this.#http1;
     return this.#http1.unary(method, signal, timeoutMs && leftMs(), ...rest);
   };
-
-  stream: Transport["stream"] = (...args) => this.#current.stream(...args);
-
-  get secureContext(): tls.SecureContext | undefined {
-    return this.#config.secureContext;
-  }
 
   close(): void {
     this.#config.session.abort();

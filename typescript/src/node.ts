@@ -1,11 +1,12 @@
 /** The client for Node.js. */
 import { hostname } from "node:os";
-import { interceptorsFor } from "./auth.js";
+import { authorizationFor } from "./auth.js";
 import { Carillon, parseAddresses, readMaxBytes, type ConnectOptions } from "./client.js";
 import { securityFromEnv } from "./environment.js";
 import { exitSoon } from "./exit.js";
 import type { Handler } from "./handler.js";
 import { serveHealth } from "./health/probe.js";
+import { Interception } from "./intercept.js";
 import { openPlatformKey, serveHealthKey } from "./keys.js";
 import { Connections } from "./leases/connections.js";
 import { proxyFor } from "./proxy.js";
@@ -37,11 +38,11 @@ export function connect(addresses = "", options: NodeOptions = {}): Carillon {
     warnOfUsage(console, "connect ignores CARILLON_TLS_CA, CARILLON_TOKEN and CARILLON_TOKEN_FILE; use connectFromEnv to read them");
   }
   const urls = parseAddresses(addresses || process.env.CARILLON_ADDR || "127.0.0.1:7070", options.tls ? "https" : "http");
-  const interceptors = interceptorsFor(urls, options);
+  const interception = new Interception(options.interceptors ?? [], authorizationFor(urls, options));
   const nodes = urls.map((baseUrl) => ({ baseUrl, proxy: proxyFor(new URL(baseUrl)) }));
   const tls = options.tls && asText(options.tls);
-  const connections = new Connections({ nodes, protocol: options.protocol ?? "connect", tls, readMaxBytes }, interceptors);
-  const carillon = new Carillon(connections.transports, () => connections.close(), options.onWarning, options.spread);
+  const connections = new Connections({ nodes, protocol: options.protocol ?? "connect", tls, readMaxBytes }, interception);
+  const carillon = new Carillon(connections.transports, () => connections.close(), options.onWarning, options.spread, options.merge);
   Object.defineProperty(carillon, serveHealthKey, { value: serveHealth, configurable: true });
   return Object.defineProperty(carillon, openPlatformKey, { value: connections.openPlatform.bind(connections), configurable: true });
 }

@@ -1,8 +1,9 @@
 import type { DescMessage, DescMethodUnary } from "@bufbuild/protobuf";
 import { Int32ValueSchema } from "@bufbuild/protobuf/wkt";
 import type { Transport, UnaryResponse } from "@connectrpc/connect";
-import { CarillonError, elsewhere, isIsolated, proxyStatus, UnauthenticatedError } from "./errors.js";
+import { CarillonError, elsewhere, isIsolated, proxyStatus, reportsIsolation, UnauthenticatedError } from "./errors.js";
 import { ClusterService } from "./gen/carillon/v1/cluster_service_pb.js";
+import { headerOf, type ReadableHeader } from "./header.js";
 
 /** The result of probing a node. Greater is better. */
 export enum Health {
@@ -23,7 +24,7 @@ const avoidMs = 5000;
 
 const { getClock } = ClusterService.method;
 /** The gRPC health check. Its request may be empty, and its response is encoded like an Int32Value. */
-const healthCheck: DescMethodUnary = {
+export const healthCheck: DescMethodUnary = {
   ...getClock,
   name: "Check",
   localName: "check",
@@ -33,17 +34,18 @@ const healthCheck: DescMethodUnary = {
 const notServing = 2;
 
 /** Returns which node leads most shards according to a response: "self", "other", "none", or "" if it does not say. */
-export function leaderHint(header: Headers): string {
+export function leaderHint(header: ReadableHeader): string {
   return header.get("Carillon-Leader") ?? "";
 }
 
 /** Returns the opaque name of a node that leads shards, or "". A claim names the worker's home, and a health check its own node. */
-export function homeName(header: Headers): string {
+export function homeName(header: ReadableHeader): string {
   return header.get("Carillon-Home") ?? "";
 }
 
-function healthOf({ header, message }: UnaryResponse): Health {
-  if (isIsolated(header)) {
+function healthOf(response: UnaryResponse): Health {
+  const { message } = response;
+  if (reportsIsolation(headerOf(response))) {
     return Health.Isolated;
   }
   return "value" in message && message.value === notServing ? Health.Degraded : Health.Healthy;

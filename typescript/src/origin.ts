@@ -12,6 +12,9 @@ const framePattern = /^(?:\s+at (?:async )?(?:.*? \()?|[^@\s]*@)(.+?):(\d+):\d+\
 /** Excludes the runtime's own modules, evaluated code, and the programs that this library embeds. */
 const filePattern = /^(?:[/\\]|[A-Za-z]:\\|[a-z][a-z-]*:\/\/)/;
 
+/** Matches this module, or the chunk that scripts/build.js has put it in. */
+const thisFilePattern = /^(.*\/)(?:src|cjs)\/(?:origin|carillon-[A-Z\d]{8})\.js$/;
+
 interface Frame {
   file: string;
   line: string;
@@ -66,7 +69,7 @@ function pathOf(file: string): string {
 let ownDirectory: string | undefined;
 
 function isOwnFile(file: string): boolean {
-  ownDirectory ??= /^(.*\/)(?:src|cjs)\/origin\.js$/.exec(framesOf(new Error().stack ?? "")[0]?.file ?? "")?.[1] ?? "";
+  ownDirectory ??= thisFilePattern.exec(framesOf(new Error().stack ?? "")[0]?.file ?? "")?.[1] ?? "";
   const isLinked = ownDirectory !== "" && ["src/", "cjs/"].some((build) => file.startsWith(ownDirectory + build));
   return isLinked || file.includes("/node_modules/@carillon-scheduler/client/");
 }

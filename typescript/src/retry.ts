@@ -12,23 +12,27 @@ import { durationMs, type Duration } from "@bufbuild/protobuf/wkt";
 import { Code, createContextKey, type ContextValues, type StreamResponse, type Transport, type UnaryResponse } from "@connectrpc/connect";
 import { newTokenSecret } from "./auth.js";
 import { hasUnavailableItem, itemErrors, sendSplitting } from "./batch.js";
-import { addIdentity, addItemIdentities, refuseOwnKey } from "./creates.js";
-import { ambiguousItems, CarillonError, elsewhere, isIsolated, mayRepeat, proxyStatus, ServerTooOld } from "./errors.js";
+import { addIdentity, addItemIdentities, itemWarnings, refuseOwnKey } from "./creates.js";
+import { ambiguousItems, CarillonError, elsewhere, mayRepeat, proxyStatus, reportsIsolation, ServerTooOld } from "./errors.js";
 import { isSafeToRetry, withRetryKey } from "./facts.js";
 import { ClusterService } from "./gen/carillon/v1/cluster_service_pb.js";
-import { withJobIdentities, withJobTraces } from "./identity.js";
+import { headerOf } from "./header.js";
+import { newKey, withJobIdentities, withJobTraces } from "./identity.js";
 import { LeaderFinder } from "./leader.js";
+import { CreateMerger, isMergeable } from "./merge.js";
 import { Abandoned, Monitor } from "./monitor.js";
 import { homeName, leaderHint, Nodes } from "./nodes.js";
 import { RevisionCheck } from "./revision.js";
 import { Directory, homeKey, Spreader } from "./spread.js";
-import { backoff, firstDelayMs, sleep } from "./time.js";
+import { backoff, firstDelayMs, onAbort, sleep } from "./time.js";
 import { readWarnings, type WarningHandler } from "./warnings.js";
+
+export { newKey };
 
 /** Bounds one try of a call, so that a frozen node costs a try and not the call. */
 export const tryMs = 10_000;
 /** Bounds calls that say nothing of their time. */
-const defaultTimeoutMs = 30_000;
+export const defaultTimeoutMs = 30_000;
 /** How long before its deadline a call that waits for a leader is tried for the last time. */
 const lastTryMarginMs = 500;
 /** Tries of calls that wait for work to be done. */
@@ -65,13 +69,15 @@ export class RetryingTransport implements Transport {
   readonly #spreader: Spreader;
   readonly #directory: Directory;
   readonly #monitors: Monitor[];
+  /** It is undefined if creates are not merged. */
+  readonly #mergers: CreateMerger[] | undefined;
   readonly #revisions: RevisionCheck;
   readonly #onWarning: WarningHandler;
   readonly #budget = new Budget();
   /** Calls that are under way. */
   readonly #calls = new Set<AbortController>();
 
-  constructor(nodes: Transport[], onWarning: WarningHandler, { spread = true } = {}) {
+  constructor(nodes: Transport[], onWarning: WarningHandler, { spread = true, merge = true } = {}) {
     if (nodes.length === 0) {
       throw new TypeError("no address is given");
     }
@@ -81,6 +87,7 @@ export class RetryingTransport implements Transport {
     this.#spreader = new Spreader(this.#nodes);
     this.#directory = new Directory(this.#nodes);
     this.#monitors = nodes.map((_, index) => new Monitor(this.#nodes, index));
+    this.#mergers = merge ? nodes.map((node) => new CreateMerger(node, tryMs)) : undefined;
     this.#revisions = new RevisionCheck(nodes);
     this.#onWarning = onWarning;
   }
@@ -106,7 +113,7 @@ export class RetryingTransport implements Transport {
     if (signal?.aborted) {
       abort();
     }
-    signal?.addEventListener("abort", abort);
+    const stopListening = signal && onAbort(signal, abort); // Thousands of calls may share a signal.
     this.#calls.add(call);
     // The server's "not applied" is about one try, whereas notApplied is about all of them.
     let ambiguous = false;
@@ -116,7 +123,7 @@ export class RetryingTransport implements Transport {
     };
     let request: Message | undefined;
     try {
-      request = withJobIdentities(withJobTraces(create(method.input, input)), newKey);
+      request = withJobIdentities(withJobTraces(create(method.input, input)));
       const whole = identify(method, request as MessageInitShape<I>);
       const allowedMs = timeoutMs ?? Math.max(defaultTimeoutMs, whole.tryMs);
       // As with Connect's own transports, 0 or less is no timeout.
@@ -126,7 +133,7 @@ export class RetryingTransport implements Transport {
         if (ambiguous) {
           itemErrors(response.message).forEach((error) => ambiguousItems.add(error));
         }
-        readWarnings(response.header).forEach((warning) => this.#onWarning(warning));
+        [...readWarnings(headerOf(response)), ...itemWarnings(response.message)].forEach((warning) => this.#onWarning(warning));
         return response;
       });
       addItemIdentities(result.message, request);
@@ -139,7 +146,7 @@ export class RetryingTransport implements Transport {
       throw thrown;
     } finally {
       this.#calls.delete(call);
-      signal?.removeEventListener("abort", abort);
+      stopListening?.();
     }
   }
 
@@ -177,7 +184,12 @@ export class RetryingTransport implements Transport {
         const monitor = this.#monitors[node]!;
         const limit = Math.max(1, Math.min(call.tryMs, deadline - performance.now()));
         const sent = call.message as MessageInitShape<I>;
-        const send = (signal: AbortSignal) => transports[node]!.unary(method, signal, Math.ceil(limit), header, sent, contextValues);
+        // A request has only one set of headers and context values.
+        const merger = !header && !contextValues && isMergeable(method, call.message) ? this.#mergers?.[node] : undefined;
+        const send = (signal: AbortSignal) =>
+          merger
+            ? (merger.create(sent as never, signal, deadline) as Promise<UnaryResponse<I, O>>)
+            : transports[node]!.unary(method, signal, Math.ceil(limit), header, sent, contextValues);
         const response = await (interruptions > 0 ? monitor.watch(signal, send) : send(signal));
         this.#follow(node, response, home);
         return response;
@@ -226,10 +238,12 @@ export class RetryingTransport implements Transport {
   }
 
   /** Acts on what a response says about the leaders and the node's health. */
-  #follow(node: number, { method, header, message }: UnaryResponse, home: { name: string }): void {
+  #follow(node: number, response: UnaryResponse, home: { name: string }): void {
+    const { method, message } = response;
+    const header = headerOf(response);
     const hint = leaderHint(header);
     this.#leader.observe(node, hint);
-    if (isIsolated(header) || hasUnavailableItem(message)) {
+    if (reportsIsolation(header) || hasUnavailableItem(message)) {
       this.#monitors[node]!.suspect();
       home.name = "";
     } else if (this.#spreads) {
@@ -285,12 +299,6 @@ function checkEncoding<I extends DescMessage>(schema: I, message: MessageShape<I
   } catch (cause) {
     throw new CarillonError((cause as Error).message, Code.InvalidArgument, { notApplied: true, cause });
   }
-}
-
-/** Makes the identity of a call: 128 random bits. */
-export function newKey(): string {
-  const bytes = crypto.getRandomValues(new Uint8Array(16));
-  return Array.from(bytes, (b) => b.toString(16).padStart(2, "0")).join("");
 }
 
 /**

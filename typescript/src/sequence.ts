@@ -1,9 +1,11 @@
 /** Keeps the jobs of a sequence in order when a batch is sent in parts. The server does so within one request. */
 import { create, isMessage, type Message } from "@bufbuild/protobuf";
-import { ItemErrorSchema } from "./gen/carillon/v1/errors_pb.js";
+import { ItemErrorSchema, type ItemError } from "./gen/carillon/v1/errors_pb.js";
 import { BatchCreateJobsResponseSchema, CreateJobRequestSchema } from "./gen/carillon/v1/job_service_pb.js";
 
 const refusal = { code: "failed_precondition", field: "sequence_key", message: "not sent, because an earlier job of its sequence failed" };
+
+export const earlierJobFailed = (): ItemError => create(ItemErrorSchema, refusal);
 
 /** The sequences in which an item of one batch has failed. */
 export class FailedSequences {
@@ -21,7 +23,7 @@ export class FailedSequences {
     }
     response.results.forEach((outcome, i) => {
       if (withheld[i]) {
-        outcome.result = { case: "error", value: create(ItemErrorSchema, refusal) };
+        outcome.result = { case: "error", value: earlierJobFailed() };
       }
       const sequence = outcome.result.case === "error" && sequenceOf(items[i]);
       if (sequence) {
@@ -32,7 +34,7 @@ export class FailedSequences {
 }
 
 /** Identifies an item's sequence, or returns "" if it has none. */
-function sequenceOf(item: Message | undefined): string {
+export function sequenceOf(item: Message | undefined): string {
   const job = isMessage(item, CreateJobRequestSchema) ? item.job : undefined;
   return job?.sequenceKey ? JSON.stringify([job.tenant || "default", job.queue || "default", job.sequenceKey]) : "";
 }

@@ -1,3 +1,5 @@
+import type { ReadableHeader } from "./header.js";
+
 /** Says that a call succeeded but may not do what its caller expects. */
 export interface ServerWarning {
   /** A stable name, such as `job_finished`. */
@@ -30,8 +32,18 @@ export function warningLogger(): WarningHandler {
   };
 }
 
+/** Returns headers that have the given warnings too. It does not modify those that it gets. */
+export function withWarnings(headers: Headers, warnings: ServerWarning[]): Headers {
+  const extended = warnings.length === 0 ? headers : new Headers(headers);
+  for (const { code, message } of warnings) {
+    const escape = (character: string) => `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`;
+    extended.append("Carillon-Warning", JSON.stringify({ code, message }).replace(/[^ -~]/g, escape));
+  }
+  return extended;
+}
+
 /** Returns the warnings in a response's headers. Each header is a JSON object, and `Headers` joins them with commas. */
-export function readWarnings(headers: Headers): ServerWarning[] {
+export function readWarnings(headers: ReadableHeader): ServerWarning[] {
   const value = headers.get("Carillon-Warning");
   try {
     return value === null ? [] : (JSON.parse(`[${value}]`) as ServerWarning[]).map(({ code, message }) => ({ code, message }));

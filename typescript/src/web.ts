@@ -1,6 +1,7 @@
 /** The client for browsers, and for whatever else has fetch. */
+import type { Interceptor } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcWebTransport } from "@connectrpc/connect-web";
-import { interceptorsFor } from "./auth.js";
+import { authorizationFor, type Authorization } from "./auth.js";
 import { Carillon, parseAddresses, type ConnectOptions } from "./client.js";
 
 export * from "./index.js";
@@ -20,11 +21,22 @@ export function connect(addresses: string, options: WebOptions = {}): Carillon {
   const make = options.protocol === "grpc-web" ? createGrpcWebTransport : createConnectTransport;
   const { fetch } = options;
   const urls = parseAddresses(addresses);
-  const interceptors = interceptorsFor(urls, options);
+  const authorization = authorizationFor(urls, options);
+  // The token is added last, so that an interceptor that logs requests does not see it.
+  const interceptors = [...(options.interceptors ?? []), ...(authorization ? [authorizer(authorization)] : [])];
   return new Carillon(
     urls.map((baseUrl) => make({ baseUrl, fetch, interceptors, useBinaryFormat: true })),
     undefined,
     options.onWarning,
     options.spread,
+    options.merge,
   );
+}
+
+function authorizer(authorization: Authorization): Interceptor {
+  return (next) => async (request) => {
+    const header = new Headers(request.header);
+    header.set("Authorization", typeof authorization === "string" ? authorization : await authorization(request.signal));
+    return next({ ...request, header });
+  };
 }

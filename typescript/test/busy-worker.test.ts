@@ -11,10 +11,11 @@ import { after, test, type TestContext } from "node:test";
 import { createSecureContext, createServer, type TLSSocket } from "node:tls";
 import { Kind } from "@carillon-scheduler/client/node";
 import { ExecutionState } from "@carillon-scheduler/client/v1";
-import { ExchangeConnection, exchangePath } from "../src/leases/exchange-connection.js";
+import { Connection } from "../src/http1/connection.js";
 import { Queue } from "./queue.js";
 import { binary, eventually, startServer } from "./server.js";
 
+const exchangePath = "/carillon.v1.ExchangeService/Exchange";
 const server = await startServer();
 const dir = mkdtempSync(join(tmpdir(), "carillon-ts-"));
 after(() => rmSync(dir, { recursive: true }));
@@ -146,12 +147,12 @@ for (const [name, host, ca] of [
   test(`nothing is sent to a server whose certificate has ${name}`, async (t) => {
     const balancer = new Balancer();
     const address = await balancer.listen(t, undefined, host);
-    const connection = new ExchangeConnection(`https://${address}`, createSecureContext({ ...tls, ca }), 1000);
-    connection.open([["authorization", "Bearer token"]]);
+    const peer = { url: new URL(`https://${address}`), secureContext: createSecureContext({ ...tls, ca }), maxBytes: 1000 };
+    await assert.rejects(new Connection(peer, () => {}).send(Buffer.from("a token"), 120_000), /certificate/);
     await eventually(
       () => balancer.failedHandshakes + balancer.closedConnections > 0,
       () => "the connection is closed",
     );
-    assert.deepEqual([balancer.receivedBytes, connection.isReady], [0, false]);
+    assert.equal(balancer.receivedBytes, 0);
   });
 }

@@ -4,7 +4,7 @@ import { test, type TestContext } from "node:test";
 import { Cancelled, connect, durationFromMs, isolate, NonRetryable, route } from "@carillon-scheduler/client/node";
 import type { Execution, Middleware } from "@carillon-scheduler/client/node";
 import { ExecutionState } from "@carillon-scheduler/client/v1";
-import { timing } from "../src/isolate/child.js";
+import { timing } from "../src/isolate/timing.js";
 import { checkout, checkoutHandler } from "../examples/checkout.js";
 import { busy, tidy } from "./durable-handlers.js";
 import { client, day, executionOf, gate, handlersUrl, jump, launch, launchWith, namesOf, parent, routesOf } from "./durable-jobs.js";

@@ -18,6 +18,11 @@ test("a producer gets the result of a worker, which ends by SIGTERM", async (t) 
   assert.match(worker.output, /^send-mail took \d+ ms\n$/);
 });
 
+test("the newsletter creates its jobs", async () => {
+  const producer = run("newsletter");
+  assert.deepEqual([await producer.ended, producer.output], [[0, null], "created 2 jobs\n"]);
+});
+
 test("a worker with child processes runs the job too", async (t) => {
   const worker = run("isolated");
   t.after(() => worker.child.kill());

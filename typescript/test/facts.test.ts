@@ -1,6 +1,7 @@
 // Which calls the client repeats, and to which servers it sends them.
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
+import { format } from "node:util";
 import { create } from "@bufbuild/protobuf";
 import { ConnectError, type Transport } from "@connectrpc/connect";
 import { Carillon, Code, durationFromMs, Worker } from "@carillon-scheduler/client";
@@ -111,7 +112,7 @@ test("a worker says that its server is too old, and works after the upgrade", as
   const revisions = [down];
   const { c, seen } = cluster(t, revisions);
   const warnings: string[] = [];
-  const logger = { ...quiet, warn: (_: string, { error }: { error: Error }) => warnings.push(error.message) };
+  const logger = { ...quiet, warn: (...args: unknown[]) => warnings.push(format(...args)) };
   const worker = new Worker(c, { queues: ["q"], logger }, () => {});
   const stop = new AbortController();
   const running = worker.run(stop.signal);
@@ -119,7 +120,8 @@ test("a worker says that its server is too old, and works after the upgrade", as
   revisions[0] = 5;
   await sleep(60_000);
   assert.match(worker.healthProblem()!, tooOld.message);
-  assert.equal(warnings.filter((warning) => tooOld.message.test(warning)).length, 1);
+  const lines = warnings.filter((warning) => tooOld.message.test(warning)).flatMap((warning) => warning.split("\n"));
+  assert.equal(lines.length, 1, lines.join("\n"));
   assert.deepEqual(seen.nodes, []);
 
   revisions[0] = 6;

@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Code } from "@connectrpc/connect";
-import { encodeRequest, fieldOf, ResponseParser } from "../src/leases/http1.js";
+import { fieldOf } from "../src/header.js";
+import { encodeFields, encodeRequest, ResponseParser } from "../src/http1/wire.js";
 
 const ok = "HTTP/1.1 200 OK\r\n";
 const chunked = `${ok}Transfer-Encoding: Chunked\r\n\r\n`;
@@ -69,13 +70,13 @@ for (const [name, text] of Object.entries({
 
 test("a request has the length of its body, whatever its headers say", () => {
   const fields = Object.entries({ "content-length": "9", "transfer-encoding": "chunked", team: "café" });
-  const request = encodeRequest("/path", fields, Buffer.from("ab"));
+  const request = encodeRequest("/path", encodeFields(fields), Buffer.from("ab"));
   assert.equal(request.toString("latin1"), "POST /path HTTP/1.1\r\ncontent-length: 2\r\nteam: café\r\n\r\nab");
 });
 
 test("a header with a line break or a control character is rejected, and its value is not quoted", () => {
   for (const character of ["\r\n", "\n", "\r", "\0", "\u010a"]) {
-    const encode = (name: string, value: string) => () => encodeRequest("/", [[name, value]], new Uint8Array());
+    const encode = (name: string, value: string) => () => encodeFields([[name, value]]);
     assert.throws(encode("team", `secret${character}b`), { rawMessage: 'the header "team" contains a character that HTTP does not allow' });
     assert.throws(encode(`a${character}b`, "value"), { code: Code.Internal });
   }

@@ -3,7 +3,7 @@ import { existsSync } from "node:fs";
 import { test, type TestContext } from "node:test";
 import { durationFromMs, isolate } from "@carillon-scheduler/client/node";
 import { Outcome } from "@carillon-scheduler/client/v1";
-import { timing } from "../src/isolate/child.js";
+import { timing } from "../src/isolate/timing.js";
 import { Queue } from "./queue.js";
 import { startVirtualServer } from "./server.js";
 

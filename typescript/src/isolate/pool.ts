@@ -8,9 +8,10 @@ import { deliveryKey } from "../keys.js";
 import { whole, within } from "../range.js";
 import type { SentrySink } from "../sentry.js";
 import { maxTimerMs } from "../timeout.js";
-import { Child, timing } from "./child.js";
+import { Child } from "./child.js";
 import { childKey } from "./protocol.js";
 import { spawnProcess, spawnThread } from "./spawn.js";
+import { timing } from "./timing.js";
 
 /** Options of {@link isolate}. */
 export interface IsolateOptions {

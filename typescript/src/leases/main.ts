@@ -48,7 +48,6 @@ function receive(request: Request): unknown {
     case "open":
       return runs.set(request.run, { renewer: new Renewer(network.workers, request.limits), watchdog: new Watchdog(request.limits) });
     case "close":
-      network.closeRun(request.run);
       return runs.delete(request.run);
     case "disconnect":
       return network.disconnect();

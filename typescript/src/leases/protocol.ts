@@ -6,7 +6,9 @@
  * its own only when the application's event loop has stalled, and does not even decode most leases.
  */
 import { ConnectError, type Code } from "@connectrpc/connect";
+import type { EncodedRequest, EncodedResponse } from "../call.js";
 import type { CompleteItem } from "../gen/carillon/v1/worker_service_pb.js";
+import type { HeaderList } from "../header.js";
 import type { BlockingLimits, PrefetchTerms } from "../platform.js";
 
 let clockOffsetMs = 0;
@@ -24,8 +26,6 @@ export function alignClock(origin: number): void {
   }
 }
 
-export type HeaderList = [string, string][];
-
 /** A claim in flight, with the memory of its LeaseTable. */
 export interface Claim {
   run: number;
@@ -33,14 +33,10 @@ export interface Claim {
   memory: SharedArrayBuffer;
 }
 
-export interface Call {
+export interface Call extends EncodedRequest {
   type: "call";
   id: number;
   node: number;
-  url: string;
-  header: HeaderList;
-  body: Uint8Array;
-  timeoutMs: number | undefined;
   claim: Claim | undefined;
 }
 
@@ -62,12 +58,9 @@ export type Request =
   | { type: "disconnect" }
   | { type: "pong" };
 
-export interface Response {
+export interface Response extends EncodedResponse {
   type: "response";
   id: number;
-  header: HeaderList;
-  trailer: HeaderList;
-  body: Uint8Array;
   receivedAt: number;
 }
 

@@ -1,9 +1,13 @@
 /** The part of HTTP/1.1 that unary calls to a node or a reverse proxy need. It does no I/O. */
 import { Code, ConnectError } from "@connectrpc/connect";
-import type { HeaderList } from "./protocol.js";
+import { fieldOf, type HeaderList } from "../header.js";
 
 /** The limit for a response's headers, and for each line between its chunks. */
 const maxTextBytes = 64 << 10;
+
+const endOfLine = Buffer.from("\r\n");
+const endOfHead = Buffer.from("\r\n\r\n");
+const noBytes = Buffer.alloc(0);
 
 export interface Http1Response {
   status: number;
@@ -14,9 +18,9 @@ export interface Http1Response {
   isReusable: boolean;
 }
 
-/** Encodes a POST request. The names of the fields must be in lower case. It replaces those that say where the body ends. */
-export function encodeRequest(path: string, fields: Iterable<[string, string]>, body: Uint8Array): Buffer {
-  let head = `POST ${path} HTTP/1.1\r\ncontent-length: ${body.length}\r\n`;
+/** Encodes headers, whose names must be in lower case. It leaves out those that say where the body ends. */
+export function encodeFields(fields: Iterable<[string, string]>): string {
+  let lines = "";
   for (const [name, value] of fields) {
     const line = `${name}: ${value}`;
     // Characters beyond Latin-1 would be cut to their low byte, which can be a line break too.
@@ -24,21 +28,18 @@ export function encodeRequest(path: string, fields: Iterable<[string, string]>, 
       throw new ConnectError(`the header ${JSON.stringify(name)} contains a character that HTTP does not allow`, Code.Internal);
     }
     if (name !== "content-length" && name !== "transfer-encoding") {
-      head += `${line}\r\n`;
+      lines += `${line}\r\n`;
     }
   }
-  return Buffer.concat([Buffer.from(`${head}\r\n`, "latin1"), body]);
+  return lines;
 }
 
-/** Returns the values of a field, separated by commas, or "" if there is none. */
-export function fieldOf(header: HeaderList, name: string): string {
-  let joined = "";
-  for (const [key, value] of header) {
-    if (key === name) {
-      joined = joined ? `${joined}, ${value}` : value;
-    }
-  }
-  return joined;
+/** Encodes a POST request. `fields` is what {@link encodeFields} returns. */
+export function encodeRequest(path: string, fields: string, body: Uint8Array): Buffer {
+  const head = `POST ${path} HTTP/1.1\r\ncontent-length: ${body.length}\r\n${fields}\r\n`;
+  const request = Buffer.allocUnsafe(head.length + body.length);
+  request.set(body, request.write(head, "latin1"));
+  return request;
 }
 
 /** A step of parsing. It yields when it needs more bytes. */
@@ -52,7 +53,7 @@ export class ResponseParser {
   readonly #parsing = this.#response();
   readonly #chunks: Buffer[] = [];
   #bodyBytes = 0;
-  #unread: Buffer = Buffer.alloc(0);
+  #unread: Buffer = noBytes;
 
   constructor(maxBodyBytes: number) {
     this.#maxBodyBytes = maxBodyBytes;
@@ -78,14 +79,15 @@ export class ResponseParser {
     }
     const isReusable = !/close/i.test(fieldOf(header, "connection")) && this.#unread.length === 0;
     // The copy keeps the rest of a pooled buffer from being sent to the application's thread.
-    return { status, header, body: new Uint8Array(Buffer.concat(this.#chunks)), isReusable };
+    const body = new Uint8Array(this.#chunks.length === 1 ? this.#chunks[0]! : Buffer.concat(this.#chunks));
+    return { status, header, body, isReusable };
   }
 
   /** Reads the status line and the headers, after any informational responses. */
   *#finalHead(): Parsing<Pick<Http1Response, "status" | "header">> {
     for (;;) {
-      const [statusLine = "", ...lines] = (yield* this.#textUntil("\r\n\r\n")).split("\r\n");
-      const status = /^HTTP\/1\.1 (\d{3})( |$)/.exec(statusLine)?.[1];
+      const lines = (yield* this.#textUntil(endOfHead)).split("\r\n");
+      const status = /^HTTP\/1\.1 (\d{3})( |$)/.exec(lines.shift()!)?.[1];
       if (!status) {
         throw malformed("status line");
       }
@@ -97,7 +99,7 @@ export class ResponseParser {
 
   *#chunkedBody(): Parsing<void> {
     for (;;) {
-      const digits = /^([\da-f]+)[ \t]*(;|$)/i.exec(yield* this.#textUntil("\r\n"))?.[1];
+      const digits = /^([\da-f]+)[ \t]*(;|$)/i.exec(yield* this.#textUntil(endOfLine))?.[1];
       if (!digits) {
         throw malformed("chunk size");
       }
@@ -106,11 +108,11 @@ export class ResponseParser {
         break;
       }
       yield* this.#bodyPart(size);
-      if ((yield* this.#textUntil("\r\n")) !== "") {
+      if ((yield* this.#textUntil(endOfLine)) !== "") {
         throw malformed("chunk");
       }
     }
-    while ((yield* this.#textUntil("\r\n")) !== "") {
+    while ((yield* this.#textUntil(endOfLine)) !== "") {
       // Unary calls do not use trailers.
     }
   }
@@ -125,12 +127,13 @@ export class ResponseParser {
       this.#chunks.push(this.#unread);
       this.#unread = yield;
     }
-    this.#chunks.push(this.#unread.subarray(0, bytes));
-    this.#unread = this.#unread.subarray(bytes);
+    const isAll = bytes === this.#unread.length;
+    this.#chunks.push(isAll ? this.#unread : this.#unread.subarray(0, bytes));
+    this.#unread = isAll ? noBytes : this.#unread.subarray(bytes);
   }
 
   /** Consumes a delimiter, and returns the text before it. */
-  *#textUntil(delimiter: string): Parsing<string> {
+  *#textUntil(delimiter: Buffer): Parsing<string> {
     for (;;) {
       const end = this.#unread.indexOf(delimiter);
       if (end >= 0) {

@@ -48,7 +48,7 @@ if (operation === "work") {
     "enqueue-concurrent": () => Promise.all(each(() => empty.enqueue(carillon, small))),
     "enqueue-many"() {
       if (!empty.enqueueMany) throw new Error("this version of the SDK has no enqueueMany");
-      return empty.enqueueMany(carillon, Array(size).fill(small));
+      return empty.enqueueMany(carillon, Array(size).fill({ args: small }));
     },
     outbox: operation === "outbox" && (await openOutbox()),
     result: async () => equal(await echo.enqueueAndWait(carillon, payload), payload.text),

@@ -101,6 +101,21 @@ def test_arguments_are_checked_before_anything_is_sent():
             task.job(**arguments)
 
 
+def test_arguments_are_stored_in_the_order_of_the_parameters_and_bound_as_in_a_call():
+    @carillon.App().task
+    def task(a: int, b: int = 0, *, c: int) -> None: ...
+
+    assert task.job(c=3, a=1).spec["payload"] == _wire.to_base64(b'{"a":1,"c":3}')
+    for args, kwargs, message in [
+        ((1, 2, 3), {"c": 3}, "too many positional arguments"),
+        ((1,), {"a": 1, "c": 3}, "multiple values for argument 'a'"),
+        ((1,), {"c": 3, "d": 4}, "unexpected keyword argument 'd'"),
+        ((1, 2), {}, "argument: 'c'"),
+    ]:
+        with pytest.raises(TypeError, match=message):
+            task.job(*args, **kwargs)
+
+
 @pytest.mark.parametrize(
     ("options", "message"),
     [

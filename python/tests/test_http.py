@@ -14,7 +14,7 @@ import pytest
 from support import HANG, binary, eventually, run
 
 import carillon
-from carillon._http import pool, stream
+from carillon._http import Deadlines, pool, stream
 from carillon._http.replies import read_reply
 
 METHOD = "ClusterService/GetCluster"  # The client makes no other call before it.
@@ -186,6 +186,20 @@ def test_a_call_that_times_out_closes_its_connection(serve, connect):
         connect(server.address, timeout=0.1).call(METHOD, {})
     assert not raised.value.not_applied
     eventually(lambda: server.closed)
+
+
+def test_each_request_fails_at_its_own_deadline():
+    async def wait():
+        deadlines = Deadlines(TimeoutError)
+        late, finished, first, second = futures = [asyncio.get_running_loop().create_future() for _ in range(4)]
+        for future, timeout in zip(futures, (2 * HANG, 0.001, 0.002, 0.02), strict=True):
+            deadlines.add(future, timeout)
+        deadlines.remove(finished)
+        await asyncio.wait([first, second], timeout=HANG)
+        assert [type(future.exception()) for future in (first, second)] == [TimeoutError] * 2
+        assert not late.done() and not finished.done()
+
+    asyncio.run(wait())
 
 
 def test_a_client_that_is_dropped_closes_its_connections(serve, monkeypatch):

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import sys
 import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic, TypeVar
@@ -59,7 +60,10 @@ class _Call(Generic[T]):
         self._loop.call_soon_threadsafe(lambda: self.task.cancel())
 
     def _start(self, coroutine: Coroutine[Any, Any, T]) -> None:
-        self.task = self._loop.create_task(coroutine)
+        if sys.version_info >= (3, 12):  # It saves an iteration of the loop.
+            self.task = asyncio.Task(coroutine, loop=self._loop, eager_start=True)
+        else:
+            self.task = self._loop.create_task(coroutine)
         self.task.add_done_callback(self._finish)
 
     def _finish(self, task: asyncio.Task[T]) -> None:

@@ -12,7 +12,7 @@ import ssl
 import time
 from typing import Any, NamedTuple
 
-from ._http import Headers, NotSent, Pool, Reply
+from ._http import Deadlines, Headers, NotSent, Pool, Reply
 from ._settings import Settings
 from ._wire import Message, parse_duration
 from .errors import CarillonError
@@ -131,6 +131,7 @@ class Node:
         if self._tls:
             self._tls.set_alpn_protocols(["http/1.1"])
         self._pool = Pool(url, self._tls)
+        self._deadlines = Deadlines(lambda: Unreachable("deadline_exceeded", f"{url} did not respond in time"))
 
     async def close(self) -> None:
         await self._pool.close()
@@ -141,7 +142,7 @@ class Node:
         if token := self._settings.token():
             headers += f"Authorization: Bearer {token}\r\n"
         pending = self._pool.post(procedure, headers, body)
-        timer = asyncio.get_running_loop().call_later(timeout, self._time_out, pending)
+        self._deadlines.add(pending, timeout)
         if may_abandon:
             self.requests.add(pending)
         try:
@@ -149,7 +150,7 @@ class Node:
         except OSError as error:
             raise self._transport_error(error) from error
         finally:
-            timer.cancel()
+            self._deadlines.remove(pending)
             self.requests.discard(pending)
         self._epoch.observe(reply.headers)
         if reply.status == 401:
@@ -158,10 +159,6 @@ class Node:
             # Only a new connection can present a renewed certificate, or reach another node through a load balancer.
             self._pool.close_idle()
         return _interpret(reply, self.url, len(body))
-
-    def _time_out(self, pending: asyncio.Future[Reply]) -> None:
-        if not pending.done():
-            pending.set_exception(Unreachable("deadline_exceeded", f"{self.url} did not respond in time"))
 
     def abandon_requests(self) -> None:
         reason = f"{self.url} has stopped responding or cannot serve, and another node is healthier"

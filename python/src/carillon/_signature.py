@@ -21,14 +21,15 @@ class Signature:
         self._signature = signature_of(function)
         self._hints: dict[str, Any] | None = None
         self._variadic = ""
-        self._required: set[str] = set()
-        for parameter in self._signature.parameters.values():
+        parameters = self._signature.parameters.values()
+        self._named = [each.name for each in parameters if each.kind is not each.VAR_KEYWORD]
+        self._positional = [each.name for each in parameters if each.kind is each.POSITIONAL_OR_KEYWORD]
+        self._required = {each.name for each in parameters if each.name in self._named and each.default is each.empty}
+        for parameter in parameters:
             if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.VAR_POSITIONAL):
                 raise TypeError(f"task {name} cannot have the positional parameter {parameter}, because arguments are stored by name")
             if parameter.kind is parameter.VAR_KEYWORD:
                 self._variadic = parameter.name
-            elif parameter.default is parameter.empty:
-                self._required.add(parameter.name)
 
     def hint(self, name: str) -> Any:
         if self._hints is None:  # Resolved on first use, so that annotations may name classes that are defined after the task.
@@ -37,15 +38,24 @@ class Signature:
 
     def encode(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
         """Returns the payload of a call. Raises TypeError if a worker would reject it, or receive other values."""
-        try:
-            arguments = self._signature.bind(*args, **kwargs).arguments
-        except TypeError as error:
-            raise self._unfit(error) from None
-        arguments.update(arguments.pop(self._variadic, {}))
+        arguments = self._bind(args, kwargs)
         payload = encode(arguments, f"the arguments of task {self._name}")
         if unproven := {key: value for key, value in arguments.items() if not is_preserved(value, self._argument_hint(key))}:
             self._check(unproven, self.decode(payload))
         return payload
+
+    def _bind(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
+        """Returns a call's arguments by name, in the order of the parameters. inspect is slow, and is only asked to explain an error."""
+        given = dict(zip(self._positional, args, strict=False), **kwargs)
+        arguments = {name: given[name] for name in self._named if name in given}
+        if self._variadic:
+            arguments.update(given)
+        if len(arguments) != len(args) + len(kwargs) or not arguments.keys() >= self._required:
+            try:
+                self._signature.bind(*args, **kwargs)
+            except TypeError as error:
+                raise self._unfit(error) from None
+        return arguments
 
     def check_step(self, value: Any) -> None:
         """Raises TypeError if a step would receive another value than its own payload."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 import base64
 import hashlib
 import math
+import os
 import re
-import secrets
 import string
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -104,12 +104,12 @@ def unavailable_reason(result: bytes) -> str | None:
 
 
 def new_key() -> str:
-    return secrets.token_hex(16)
+    return os.urandom(16).hex()
 
 
 def new_job_id() -> str:
     """Returns an id that begins with the time, because the server stores ascending ids more cheaply."""
-    return _base62(time.time_ns() // 1000, 9) + _base62(secrets.randbits(64), 11)
+    return _base62(time.time_ns() // 1000, 9) + _base62(int.from_bytes(os.urandom(8), "big"), 11)
 
 
 def tag_of(key: str) -> str:
@@ -134,8 +134,7 @@ def _derive(domain: str, *parts: str) -> str:
 def _base62(number: int, width: int) -> str:
     digits = ""
     for _ in range(width):
-        number, digit = divmod(number, 62)
-        digits = _ID_DIGITS[digit] + digits
+        digits, number = _ID_DIGITS[number % 62] + digits, number // 62
     return digits
 
 

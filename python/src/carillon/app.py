@@ -14,7 +14,7 @@ from . import _framework, _values
 from ._settings import ClientOptions
 from ._signature import Signature
 from ._tracing import with_trace
-from ._wire import Duration, Message
+from ._wire import Duration, Message, to_base64
 from .client import Client, JobHandle
 from .execution import Execution
 from .options import Options, Recurrence, job_spec, merge_options
@@ -86,6 +86,8 @@ class Task(Generic[P, R, Returned]):
         self.function = function
         self._signature = Signature(name, function)
         self._options = options
+        self._spec: Message | None = None
+        """The part of its jobs that does not depend on their arguments."""
 
     def __repr__(self) -> str:
         return f"<Task {self.name}>"
@@ -101,12 +103,15 @@ class Task(Generic[P, R, Returned]):
     def options(self, **options: Unpack[Options]) -> Self:
         """Returns a copy of the task with other options, as in send.options(delay=60).enqueue(to="ada")."""
         changed = copy.copy(self)
-        changed._options = merge_options(self._options, options)
+        changed._options, changed._spec = merge_options(self._options, options), None
         return changed
 
     def job(self, /, *args: P.args, **kwargs: P.kwargs) -> Job[R]:
         """Prepares a call without enqueueing it. Raises TypeError if the arguments do not fit the task, or would arrive changed."""
-        spec = job_spec(self.name, self._signature.encode(args, kwargs), self._options)
+        payload = self._signature.encode(args, kwargs)
+        self._spec = self._spec or job_spec(self.name, b"", self._options)
+        spec = {name: value.copy() if type(value) is dict else value for name, value in self._spec.items()}
+        spec["payload"] = to_base64(payload)
         return Job(self.app, spec, self._options.get("idempotency_key"), self._signature.hint("return"), self._options.get("create_before"))
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:

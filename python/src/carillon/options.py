@@ -144,9 +144,10 @@ def merge_options(base: Options, overrides: Options) -> Options:
 
 
 def reject_unknown(given: Mapping[str, Any], known: type) -> None:
+    names = known.__annotations__
     for name in given:
-        if name not in known.__annotations__:
-            raise TypeError(f"unknown option {name!r}; the options are {', '.join(known.__annotations__)}")
+        if name not in names:
+            raise TypeError(f"unknown option {name!r}; the options are {', '.join(names)}")
 
 
 def enum_value(name: str, value: object, literal: object, prefix: str = "") -> str:

@@ -4,7 +4,8 @@ Only Node calls it, and its objects belong to one event loop. It is written on a
 several times the CPU of all the rest of a call. It follows no redirects, which would carry a token along, and never repeats a request.
 """
 
+from .deadlines import Deadlines
 from .pool import NotSent, Pool
 from .replies import Headers, Reply
 
-__all__ = ["Headers", "NotSent", "Pool", "Reply"]
+__all__ = ["Deadlines", "Headers", "NotSent", "Pool", "Reply"]

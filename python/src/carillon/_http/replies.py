@@ -13,7 +13,6 @@ _MAX_HEAD_BYTES = 256 << 10
 _PROTOCOL = b"HTTP/1."
 _END_OF_HEAD = re.compile(rb"\n\r?\n")
 _END_OF_LINE = re.compile(rb"\n")
-_STATUS_LINE = re.compile(r"HTTP/1\.([01]) (\d{3})\b", re.ASCII)
 _CHUNK_SIZE = re.compile(r"([0-9a-fA-F]{1,16})[ \t]*(;|\r?$)")
 
 
@@ -51,14 +50,12 @@ def read_reply(received: bytearray, *, is_tunnel: bool) -> Generator[None, None,
 def _parse_head(head: str) -> tuple[bool, int, Headers]:
     """Returns whether the connection stays open, the status and the headers."""
     first, *lines = head.split("\n")
-    if not (match := _STATUS_LINE.match(first)):
-        raise ValueError(f"it begins with {first[:80]!r}")
     headers: Headers = {}
     for line in lines:
         name, _, value = line.partition(":")
         name, value = name.lower(), value.strip()
         headers[name] = f"{headers[name]}, {value}" if name in headers else value
-    return match[1] == "1" and "close" not in headers.get("connection", "").lower(), int(match[2]), headers
+    return first.startswith("HTTP/1.1") and "close" not in headers.get("connection", "").lower(), int(first[9:13]), headers
 
 
 def _parse_length(text: str) -> int:

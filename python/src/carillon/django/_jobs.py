@@ -15,6 +15,7 @@ from django.tasks import Task
 from django.utils import timezone
 from django.utils.json import normalize_json
 
+from .._columns import is_preserved
 from .._hints import signature_of
 from .._values import UnknownArgument
 from .._wire import new_job_id, tag_of
@@ -79,7 +80,7 @@ def check_arguments(task: Task, args: Sequence[Any], kwargs: Mapping[str, Any]) 
 
 def new_result_id(app: App, task: Task) -> str:
     """Returns a job id that the server will not change. A result needs its id before the outbox has delivered the job."""
-    merged = merge_options(app._carillon_defaults, getattr(task.func, "_carillon_options", Options()))
+    merged: Options = {**app._carillon_defaults, **getattr(task.func, "_carillon_options", Options())}
     key = merged.get("sequence_key") or (merged.get("tag_id") and merged.get("fairness_key"))
     return (tag_of(key) if key else "") + new_job_id()
 
@@ -96,6 +97,7 @@ def make_job(app: App, task: Task, args: Sequence[Any], kwargs: Mapping[str, Any
         own["at"], headers[RUN_AFTER_HEADER] = at, at.isoformat()
     merged = merge_options(merge_options(getattr(task.func, "_carillon_options", Options()), own), overrides)
     job = app.job(task.module_path, payload, **merged)
-    if json.loads(json.dumps(payload)) != payload:
+    is_plain = all(is_preserved(argument, Any) for argument in (*args, *kwargs.values()))
+    if not is_plain and json.loads(json.dumps(payload)) != payload:
         raise TypeError(f"the arguments of task {task.module_path} would arrive changed; the keys of a dictionary must be strings")
     return job

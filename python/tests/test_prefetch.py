@@ -1,5 +1,6 @@
 """Workers that claim more jobs than they have free slots for."""
 
+import asyncio
 import os
 import signal
 import time
@@ -11,6 +12,7 @@ from support import HANG, eventually, has_exited, lease_process_of, outcomes_of
 
 import carillon
 from carillon._leases.prefetch import Demand, Prefetch
+from carillon._leases.waiting import Waiting
 
 BACKLOG = 30
 each_runner = pytest.mark.parametrize("runner", ["--concurrency=1", "--processes=1"])
@@ -29,7 +31,7 @@ def measured(*, rate, round_trip, limit=250, is_active=True):
 
 @pytest.mark.parametrize(
     ("rate", "round_trip", "limit", "target"),
-    [(205, 0.01, 250, 6), (30, 0.01, 250, 0), (205, 5, 250, 51), (205, 0.01, 4, 4), (205, 0.01, 0, 0)],
+    [(205, 0.01, 250, 6), (30, 0.01, 250, 0), (205, 0.001, 250, 5), (205, 5, 250, 51), (205, 0.01, 4, 4), (205, 0.01, 0, 0)],
 )
 def test_a_worker_prefetches_for_three_round_trips_within_its_limits(rate, round_trip, limit, target):
     assert measured(rate=rate, round_trip=round_trip, limit=limit).demand(slots=10, leases=0) == Demand(10, target)
@@ -55,6 +57,19 @@ def test_a_claim_without_a_backlog_ends_prefetching():
 @pytest.mark.parametrize(("round_trip", "wait"), [(0.001, 0.2), (0.025, 0.4), (1, 0.9)])
 def test_a_job_waits_for_some_round_trips_and_less_than_a_second(round_trip, wait):
     assert measured(rate=1, round_trip=round_trip).max_wait() == pytest.approx(wait)
+
+
+def test_jobs_start_in_order_unless_they_were_removed_or_are_overdue():
+    async def main():
+        expired = []
+        waiting = Waiting(expired.append)
+        for lease, seconds_left in [("overdue", 0), ("cancelled", HANG), ("first", HANG), ("second", HANG)]:
+            waiting.add(lease, {}, time.monotonic() + seconds_left)
+        assert waiting.remove("cancelled")
+        assert [waiting.pop() for _ in range(3)] == [("first", {}), ("second", {}), None]  # The timer has had no chance to run.
+        assert expired == ["overdue"]
+
+    asyncio.run(main())
 
 
 def claims_of(proxy):
@@ -102,7 +117,7 @@ def start_blocked(app, start_worker, tmp_path):
 
 
 @each_runner
-@pytest.mark.parametrize("limit", [0, 2])
+@pytest.mark.parametrize("limit", [0, 1])
 def test_max_prefetch_limits_the_claims_of_a_backlog(app, proxy, start_worker, runner, limit):
     jobs = app.enqueue_many([app.job("pid")] * (BACKLOG if limit else 10))
     start_worker(runner, f"--max-prefetch={limit}")

@@ -41,6 +41,15 @@ def test_sync_and_async_tasks_share_the_slots(app, work):
     assert max(most) == 4
 
 
+def test_short_tasks_do_not_wait_for_a_thread_that_is_blocked(app, work):
+    finish = threading.Event()
+    blocked, short = app.task(name="blocked")(lambda: finish.wait(2 * HANG)), app.task(name="short")(lambda: 1)
+    jobs = app.enqueue_many(blocked.job() if n % 30 == 0 else short.job() for n in range(90))
+    work(app, concurrency=4)
+    assert [job.result(HANG) for n, job in enumerate(jobs) if n % 30] == [1] * 87
+    finish.set()
+
+
 def test_a_worker_does_not_warn_if_its_second_address_works(make_app, server, work, caplog):
     app = make_app([f"127.0.0.1:{free_port()}", server.address])
     app.task(name="a")(lambda: 1)

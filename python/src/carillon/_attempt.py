@@ -44,7 +44,7 @@ from ._durable.scheduler import Scheduler
 from ._durable.store import Batcher, ServerStore
 from ._outcomes import Interrupted, NonRetryable, RetryAfter, Snooze
 from ._wire import HANDLER_HEADER, MAX_RESULT, Message, duration, parse_duration, to_base64, truncate_result, unavailable_result
-from .app import App
+from .app import App, Task
 from .errors import Cancelled, StepFailed
 from .execution import Execution, Reason, running
 
@@ -110,6 +110,10 @@ class Host:
         return packages_of(self.app)
 
     @functools.cached_property
+    def is_async(self) -> Callable[[Task[..., Any, Any]], bool]:
+        return functools.cache(lambda task: inspect.iscoroutinefunction(task.function))
+
+    @functools.cached_property
     def batcher(self) -> Batcher:
         return Batcher(lambda method, request: self.app.client.aio.call(method, request, idempotent=True))
 
@@ -150,20 +154,25 @@ class Attempt:
         self._thread_id: int | None = None  # Set while the task's own code runs in the thread.
 
     def start(self, context: contextvars.Context, run_in_thread: Callable[[Callable[[], None]], None]) -> None:
-        context.run(_thread_context.begin_attempt)
-        context.run(running.set, self.execution)
-        context.run(active.set, self)
-        context.run(_signals.notice.set, self.notice_stop_signal)
-        context.run(_waiting.observer.set, self._waiting_for_result)
-        context.run(_tracing.continue_trace, self.execution.headers)
-        context.run(_sentry.begin_attempt, self.sentry_tags)
-        context.run(_databases.begin_attempt)
+        context.run(self._fill_context)
         _django_connections.check_shared_thread_at_next_use()  # A plain task can reach it too, through asyncio.run.
-        if self._task and inspect.iscoroutinefunction(self._task.function):
+        if self._task and self.host.is_async(self._task):
             self._coroutine = Abandonable(self._run_async())
-            self.host.loop.call_soon_threadsafe(self._coroutine.start, context=context)
+            loop = self.host.loop
+            call_soon = loop.call_soon_threadsafe if self.host.options.in_own_process else loop.call_soon  # That needs no system call.
+            call_soon(self._coroutine.start, context=context)
         else:
-            run_in_thread(lambda: context.run(self._run_sync))
+            run_in_thread(functools.partial(context.run, self._run_sync))
+
+    def _fill_context(self) -> None:
+        _thread_context.begin_attempt()
+        running.set(self.execution)
+        active.set(self)
+        _signals.notice.set(self.notice_stop_signal)
+        _waiting.observer.set(self._waiting_for_result)
+        _tracing.continue_trace(self.execution.headers)
+        _sentry.begin_attempt(self.sentry_tags)
+        _databases.begin_attempt()
 
     @property
     def is_repeating(self) -> bool:
@@ -356,6 +365,9 @@ class Attempt:
         self.has_returned = True
         self.logged_error = self._journal_error = None  # Its traceback would keep the task's variables alive.
         self._journal.forget_errors()
+        self._coroutine = None  # An asyncio task refers to the attempt through its context, and cycles are slow to collect.
+        if not self._journal.is_used:
+            self._journal.loops.clear()
         self.host.finish(self._number, outcome)
 
     def _call(self) -> Any:

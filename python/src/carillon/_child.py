@@ -96,15 +96,16 @@ class _Child:
 
     async def _receive_interruptions(self) -> None:
         reader, writer = await asyncio.open_connection(sock=self._control)
-        async for message in receive(reader):
-            match message, self._attempt:
-                case ("interrupt", reason), Attempt() as attempt:
-                    writer.write(attempt.stack().encode(errors="replace"))
-                    attempt.interrupt(reason)
-                case ("suspend",), Attempt() as attempt:
-                    attempt.give_up_slot()
-                case ("stopping",), _:
-                    self._shutdown.begin()
+        async for messages in receive(reader):
+            for message in messages:
+                match message, self._attempt:
+                    case ("interrupt", reason), Attempt() as attempt:
+                        writer.write(attempt.stack().encode(errors="replace"))
+                        attempt.interrupt(reason)
+                    case ("suspend",), Attempt() as attempt:
+                        attempt.give_up_slot()
+                    case ("stopping",), _:
+                        self._shutdown.begin()
 
     def _force(self, *signal_details: object) -> None:
         """Is put off while the main thread sends a message, because an exception would leave half of that in the socket."""

@@ -10,6 +10,7 @@ import queue
 import sys
 import threading
 import time
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, TypeVar
@@ -24,25 +25,48 @@ _EXIT_TIMEOUT = 5.0
 
 
 class Threads:
-    """A pool of daemon threads. Those of ThreadPoolExecutor would keep the process alive for a task that never returns."""
+    """A pool of daemon threads. Those of ThreadPoolExecutor would keep the process alive for a task that never returns.
+
+    Waking a thread costs more than a short task, so threads wake one at a time: each wakes the next before it begins, if more work is
+    queued. That one proceeds when a task blocks, and often finds that the first has done everything.
+    """
 
     def __init__(self) -> None:
-        self._work: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
+        self._work: deque[Callable[[], None]] = deque()
+        self._wakeups: queue.SimpleQueue[bool] = queue.SimpleQueue()  # False ends a thread.
+        self._is_waking = False  # If set, a thread is about to check for work.
         self._count = 0
 
     def run(self, work: Callable[[], None], threads_needed: int) -> None:
-        self._work.put(work)
+        self._work.append(work)
+        self._wake()
         if self._count < threads_needed:
             self._count += 1
             threading.Thread(target=self._serve, name=f"carillon-task-{self._count}", daemon=True).start()
 
     def close(self) -> None:
         for _ in range(self._count):
-            self._work.put(None)
+            self._wakeups.put(False)
+
+    def _wake(self) -> None:
+        if not self._is_waking:
+            self._is_waking = True
+            self._wakeups.put(True)
 
     def _serve(self) -> None:
-        while work := self._work.get():
-            work()
+        while self._wakeups.get():
+            self._is_waking = False
+            while work := self._take():
+                work()
+
+    def _take(self) -> Callable[[], None] | None:
+        try:
+            work = self._work.popleft()
+        except IndexError:
+            return None
+        if self._work:
+            self._wake()
+        return work
 
 
 class Executor(ThreadPoolExecutor):

@@ -4,7 +4,8 @@ A task can hold the GIL for minutes, in a regular expression for example, and th
 therefore need their own process. So do claims, or a lease that arrives meanwhile would expire unread. The child imports none of the
 application's code, runs on one event loop, and exits when its parent is gone.
 
-It also supervises the task processes, if the worker has any, so their jobs do not pass through the worker.
+It holds the prefetched jobs, and starts each when a slot is free. It also supervises the task processes, if the worker has any, so their
+jobs do not pass through the worker.
 
 The processes exchange tuples, in which a number identifies an attempt:
 

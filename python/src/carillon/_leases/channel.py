@@ -91,13 +91,13 @@ class Decoder:
         return messages
 
 
-async def receive(reader: asyncio.StreamReader) -> AsyncGenerator[tuple[Any, ...], None]:
-    """Yields messages until the other process closes its end."""
+async def receive(reader: asyncio.StreamReader) -> AsyncGenerator[list[tuple[Any, ...]], None]:
+    """Yields the messages that have arrived together, until the other process closes its end."""
     decoder = Decoder()
     with contextlib.suppress(ConnectionError):
         while data := await reader.read(1 << 18):
-            for message in decoder.feed(data):
-                yield message
+            if messages := decoder.feed(data):
+                yield messages
 
 
 class LeaseProcess:
@@ -132,21 +132,22 @@ class LeaseProcess:
         self._writer_pid = os.getpid()
         threading.Thread(target=self._write, args=[process.stdin, config], name="carillon-leases", daemon=True).start()
         reader, writer = await asyncio.open_connection(sock=incoming)
-        messages = receive(reader)
+        batches = receive(reader)
         try:
-            async for message in messages:
-                if message[0] != "exit":
-                    handle(message)
-                elif message[1]:
-                    raise message[1]
-                else:
-                    return
+            async for messages in batches:
+                for message in messages:
+                    if message[0] != "exit":
+                        handle(message)
+                    elif message[1]:
+                        raise message[1]
+                    else:
+                        return
         finally:
             self.send(_CLOSE)
             writer.close()
             process.kill()
             process.wait()
-            await messages.aclose()  # uvloop may close before it has finalized the generator.
+            await batches.aclose()  # uvloop may close before it has finalized the generator.
         if not (self._is_stopping and -process.returncode in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)):  # before it ignored them
             raise RuntimeError(f"the worker's lease process ended unexpectedly, with status {process.returncode}")
 

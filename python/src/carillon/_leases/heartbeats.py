@@ -95,7 +95,7 @@ class Heartbeats:
         """Lines travel in requests of their own, so that no lease depends on a large one. Attempts take turns."""
         while True:
             await asyncio.sleep(_LOG_INTERVAL)
-            waiting = sorted((lease for lease in self.leases if lease.log.size()), key=lambda lease: lease.log_sent)
+            waiting = sorted((lease for lease in self.leases if lease.log), key=lambda lease: lease.log_sent)
             if not waiting or self._is_suspended():
                 continue
             batch = next(batches(waiting, lambda lease: lease.log.size(), _MAX_LOG_BYTES))

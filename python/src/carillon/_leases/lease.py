@@ -6,7 +6,6 @@ import asyncio
 import logging
 import math
 import time
-from collections import deque
 from collections.abc import Callable
 from datetime import datetime, timezone
 
@@ -36,8 +35,8 @@ class Log:
     """The unsent lines of an attempt. Like the server, it keeps only the beginning and the end of a long log."""
 
     def __init__(self) -> None:
-        self._head: deque[tuple[int, Message]] = deque()  # with their sizes
-        self._tail: deque[tuple[int, Message]] = deque()
+        self._head: list[tuple[int, Message]] = []  # with their sizes
+        self._tail: list[tuple[int, Message]] = []
         self._count = self._total_bytes = self._tail_bytes = 0
 
     def add(self, created: float, level: int, text: str) -> None:
@@ -62,7 +61,10 @@ class Log:
         self._tail.append((size, line))
         self._tail_bytes += size
         while self._tail_bytes > _TAIL_BYTES:
-            self._tail_bytes -= self._tail.popleft()[0]
+            self._tail_bytes -= self._tail.pop(0)[0]
+
+    def __bool__(self) -> bool:
+        return bool(self._head or self._tail)
 
     def size(self) -> int:
         return sum(size for size, _ in self._head) + self._tail_bytes
@@ -72,9 +74,9 @@ class Log:
 
     def acknowledge(self, number: int) -> None:
         while self._head and self._head[0][1]["number"] <= number:
-            self._head.popleft()
+            self._head.pop(0)
         while self._tail and self._tail[0][1]["number"] <= number:
-            self._tail_bytes -= self._tail.popleft()[0]
+            self._tail_bytes -= self._tail.pop(0)[0]
 
 
 class Lease:
@@ -148,9 +150,10 @@ class Lease:
         elif failed is not None:
             outcome = {"failed": failed}
         self.is_reported, self.asks_for_restart = True, "snoozed" in outcome or outcome.get("released") == {}
-        lines = self.log.unsent()
-        self.log = Log()
-        return {**self.reference, **outcome, **({"logs": lines} if lines else {})}
+        item = self.reference | outcome
+        if self.log:
+            item["logs"], self.log = self.log.unsent(), Log()
+        return item
 
     def _failure(self, failed: Message) -> Message:
         if self.reason == "timeout":

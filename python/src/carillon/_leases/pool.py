@@ -17,7 +17,7 @@ from .slot import EXIT_TIMEOUT, FORCE_DELAY, Slot, State
 
 
 class Pool(Runner):
-    """Calls changed when it has gained or lost a slot, or one has become idle."""
+    """Calls changed when it has gained or lost an idle slot, unless that follows from the end of an attempt."""
 
     lingers = False
 
@@ -80,9 +80,11 @@ class Pool(Runner):
             slot.check()
 
     def _slot_changed(self, slot: Slot) -> None:
-        self._busy.discard(slot)
         if slot.state is State.IDLE:
             self._idle[slot] = None
         else:
             self._idle.pop(slot, None)
-        self._changed()
+        if slot in self._busy:
+            self._busy.remove(slot)
+        else:
+            self._changed()

@@ -9,7 +9,8 @@ _DECAY = 0.75
 """The weight that earlier claims keep in the averages after each new one."""
 _ROUND_TRIPS = 3
 """For how many round trips of a claim the prefetched jobs should keep the slots busy."""
-_MAX_WINDOW = 0.25
+_MIN_WINDOW, _MAX_WINDOW = 0.025, 0.25
+"""The bounds of that time. Near the server, smaller claims would take much of the CPU time of both."""
 _WAIT_ROUND_TRIPS, _MIN_WAIT, _MAX_WAIT = 16, 0.2, 0.9
 """The server expects a prefetched job to start within a second."""
 
@@ -48,7 +49,7 @@ class Prefetch:
         self._ended, self._newly_ended = _DECAY * self._ended + self._newly_ended, 0
         self._elapsed = _DECAY * self._elapsed + now - last
         self.round_trip = _DECAY * self.round_trip + (1 - _DECAY) * round_trip
-        window = min(_ROUND_TRIPS * self.round_trip, _MAX_WINDOW)
+        window = min(max(_ROUND_TRIPS * self.round_trip, _MIN_WINDOW), _MAX_WINDOW)
         self._target = min(self._limit, int(self._ended / self._elapsed * window)) if self._elapsed else 0
 
     def demand(self, slots: int, leases: int) -> Demand | None:

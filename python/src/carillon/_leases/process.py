@@ -77,11 +77,12 @@ class _Manager:
         self._error: Exception | None = None
         self._waiters: dict[asyncio.Future[None], Callable[[], object]] = {}
 
-    async def run(self, messages: AsyncIterator[tuple[Any, ...]]) -> None:
+    async def run(self, messages: AsyncIterator[list[tuple[Any, ...]]], first: list[tuple[Any, ...]]) -> None:
         try:
             self._health.serve(self._config.health_address)
         except StartFailed as error:
             self._fail(error)
+        self._handle(*first)
         self._tasks.start(self._receive(messages))
         self._tasks.start(self._heartbeats.renew_forever())
         self._tasks.start(self._heartbeats.send_logs_forever())
@@ -99,17 +100,21 @@ class _Manager:
         if isinstance(self._error, WorkerStuck):
             await self._parent.enforce_exit(self._error, self._config.may_kill_worker)
 
-    async def _receive(self, messages: AsyncIterator[tuple[Any, ...]]) -> None:
-        async for message in messages:
-            self._handle(message)
+    async def _receive(self, batches: AsyncIterator[list[tuple[Any, ...]]]) -> None:
+        async for messages in batches:
+            self._handle(*messages)
         await self._exit_as_orphan()
 
-    def _handle(self, message: tuple[Any, ...]) -> None:
+    def _handle(self, *messages: tuple[Any, ...]) -> None:
+        for message in messages:
+            self._apply(message)
+        self._dispatch()
+
+    def _apply(self, message: tuple[Any, ...]) -> None:
         match message:
             case ("finish", number, outcome) if number in self._running:
                 self._prefetch.task_ended()
                 self._finish(self._running[number], outcome)
-                self._dispatch()
             case ("line", number, created, level, text) if number in self._running:
                 self._running[number].log.add(created, level, text)
             case ("checkpoint", number, data) if number in self._running:
@@ -126,7 +131,6 @@ class _Manager:
             case ("confirm", number, granted) if number in self._running:
                 self._running[number].cancel_timer()
                 self._start(self._running[number], granted)
-                self._dispatch()
             case ("timeout", number):
                 self._interrupt(self._running[number], "timeout")
             case ("record" | "started" | "report" | "sentry" | "untraced" | "killed", *_):
@@ -139,7 +143,6 @@ class _Manager:
                 self._fail(error)
             case ("stop",):
                 self._stops += 1
-                self._notify()
 
     def _fail(self, error: Exception) -> None:
         self._error = self._error or error
@@ -237,7 +240,7 @@ class _Manager:
         return self._runner.slots() - len(self._running) + len(self._waiting)
 
     def _dispatch(self) -> None:
-        """Starts waiting jobs. It is called whenever a slot may have become idle."""
+        """Starts waiting jobs and claims others. It is called whenever a slot may have become idle."""
         while self._idle_slots() > 0 and (first := self._waiting.pop()):
             self._start(*first)
         if not self._waiting:  # The worker is not woken for each job of a backlog.
@@ -247,6 +250,7 @@ class _Manager:
     def _waited_too_long(self, lease: Lease) -> None:
         self._prefetch.reset()
         self._finish(lease, UNSTARTED)
+        self._notify()
 
     def _start(self, lease: Lease, granted: Message) -> None:
         """Is for a lease that counts as having a slot. If it may have ended, or is about to, it first waits for a heartbeat."""
@@ -271,9 +275,7 @@ class _Manager:
     def _interrupt(self, lease: Lease, reason: Reason) -> None:
         if lease.number in self._running and (lease.reason is None or reason == "timeout"):
             lease.reason, lease.has_timed_out = lease.reason or reason, reason == "timeout"
-            if self._waiting.remove(lease):
-                return self._finish(lease, UNSTARTED)
-            if self._unconfirmed.pop(lease, None):
+            if self._unconfirmed.pop(lease, None) is not None or self._waiting.remove(lease):
                 self._finish(lease, UNSTARTED)
                 return self._dispatch()
             self._stuck.interrupted(lease, reason, time.monotonic() + self._runner.stop_time)
@@ -299,14 +301,18 @@ class _Manager:
             self._tasks.start(self._report_after_checkpoint(lease, item))
         else:
             self._reporter.report(lease, item)
-        self._notify()
 
     async def _report_after_checkpoint(self, lease: Lease, item: Message) -> None:
         lease.next_checkpoint = -math.inf
         await self._wait_until(lambda: not lease.checkpoint, _CHECKPOINT_WAIT)
         self._reporter.report(lease, item)
 
-    def _settled(self, lease: Lease, state: str) -> None:
+    def _settled(self, states: list[tuple[Lease, str]]) -> None:
+        for lease, state in states:
+            self._settle(lease, state)
+        self._notify()
+
+    def _settle(self, lease: Lease, state: str) -> None:
         """Is called a second time if a stuck task returns after its timeout was reported."""
         if state == "EXECUTION_STATE_DEAD" and lease.asks_for_restart and not lease.is_settled:
             log.warning("%s has become a dead letter, because it may not start again", lease)
@@ -317,7 +323,6 @@ class _Manager:
         lease.is_settled = True
         self._unreported.discard(lease)
         self._heartbeats.leases.discard(lease)
-        self._notify()
 
     async def _shut_down(self) -> None:
         def stoppable() -> int:
@@ -377,8 +382,8 @@ async def _serve(output: int, parent_pid: int) -> None:
     logging.getLogger("carillon").addHandler(parent)
     logging.getLogger("carillon").setLevel(logging.INFO)
     with contextlib.suppress(StopAsyncIteration):
-        _, config = await anext(messages)
-        tasks.start(_Manager(config, parent, tasks).run(messages))
+        (_, config), *first = await anext(messages)
+        tasks.start(_Manager(config, parent, tasks).run(messages, first))
         await tasks.failure  # The worker ends this process when it has read the last message.
 
 

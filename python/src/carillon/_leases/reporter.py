@@ -33,14 +33,15 @@ class Completion:
 
     def size(self) -> int:
         """Estimates the bytes in a request."""
-        text = self.item.get("succeeded", {}).get("result") or self.item.get("failed", {}).get("error", "")
-        return 256 + len(text) + sum(len(line["text"]) + 100 for line in self.item.get("logs", ()))
+        item = self.item
+        text = item["succeeded"].get("result", "") if "succeeded" in item else item.get("failed", {}).get("error", "")
+        return 256 + len(text) + (sum(len(line["text"]) + 100 for line in item["logs"]) if "logs" in item else 0)
 
 
 class Reporter:
-    """Retries each outcome until the server has accepted or rejected it, and then calls settled with the new state, if known."""
+    """Retries each outcome until the server has accepted or rejected it, and then calls settled with the new states, if known."""
 
-    def __init__(self, connection: Connection, worker: str, tasks: Tasks, settled: Callable[[Lease, str], None]) -> None:
+    def __init__(self, connection: Connection, worker: str, tasks: Tasks, settled: Callable[[list[tuple[Lease, str]]], None]) -> None:
         self._connection = connection
         self._worker = worker
         self._tasks = tasks
@@ -82,12 +83,14 @@ class Reporter:
         self._schedule()
 
     def resolve(self, batch: list[Completion], results: list[Message | CarillonError]) -> None:
+        states = []
         for completion, result in zip(batch, results, strict=True):
             if isinstance(result, CarillonError) and _prepare_retry(completion, result):
                 completion.tries += 1
                 asyncio.get_running_loop().call_later(backoff(completion.tries, result.retry_after), self.resend, [completion])
             else:
-                self._settled(completion.lease, "" if isinstance(result, CarillonError) else result.get("state", ""))
+                states.append((completion.lease, "" if isinstance(result, CarillonError) else result.get("state", "")))
+        self._settled(states)
 
     def _reschedule(self) -> None:
         if self._timer:

@@ -186,9 +186,8 @@ class Slot:
             log.info("replacing the task process %d, which uses %d MiB after %s", self._process.pid, memory >> 20, self.lease)
         if memory > self._config.max_memory or self._tasks >= self._config.max_tasks or self._is_closed:
             self._retire()
-        number = self.lease.number
         self._changed(self)
-        self._handle(("finish", number, outcome))
+        self._handle(("finish", self.lease.number, outcome))
 
     def _retire(self) -> None:
         self.state = State.EXITING

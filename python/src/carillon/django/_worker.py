@@ -82,8 +82,8 @@ def _recycled_connections() -> Iterator[None]:
 
 
 def _recycle(*, close: bool = False) -> None:
-    db.reset_queries()
     for connection in db.connections.all(initialized_only=True):
+        connection.queries_log.clear()  # db.reset_queries would list the connections again, which is slow.
         # A timeout can interrupt atomic() itself. Later jobs would join that transaction and never commit.
         if is_abandoned := connection.in_atomic_block:
             del db.connections[connection.alias]

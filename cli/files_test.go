@@ -14,8 +14,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
 	"github.com/carillon-scheduler/carillon/node/faulty"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 func writeFile(t *testing.T, name, body string) string {
@@ -48,17 +48,20 @@ func TestPruneKeepsTheJobsOfALinkedDirectory(t *testing.T) {
 func TestPruneRefusesWhatAFailedExportLeaves(t *testing.T) {
 	dir := t.TempDir()
 	writeFile(t, filepath.Join(dir, "other.yaml"), otherJob)
-	const n = 2 * jobfiles.ExportBlock
+	const n = 128
 	server := faulty.Start(t)
 	applied(t, server, manyJobs(n, "a"))
 	for _, format := range []string{"table", "json"} {
 		for name, fails := range map[string]func(call faulty.Call) bool{
-			"at once": func(faulty.Call) bool { return true },
-			"near the end": func(call faulty.Call) bool {
-				r, ok := call.Request.(interface{ GetId() string })
-				return ok && r.GetId() == "job-100"
-			},
+			"at once":      func(faulty.Call) bool { return true },
+			"near the end": func(call faulty.Call) bool { return len(batched(call)) > 0 && len(batched(call)) < n },
 		} {
+			server.After(func(_ context.Context, call faulty.Call) error {
+				if res, ok := call.Response.(*carillonv1.BatchCallsResponse); ok {
+					res.Results = res.Results[:min(len(res.Results), 100)]
+				}
+				return nil
+			})
 			server.Before(func(_ context.Context, call faulty.Call) error {
 				if fails(call) {
 					return faulty.Fail(connect.CodePermissionDenied, "no")

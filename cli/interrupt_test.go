@@ -25,10 +25,10 @@ func (l *interruptingLog) Write(p []byte) (int, error) {
 
 func TestAnInterruptedCommandFailsAndSaysHowFarItGot(t *testing.T) {
 	s := startForBackup(t)
-	saveText(t, "jobs.yaml", manyJobs(jobfiles.ApplyBlock+1, "a"))
+	saveText(t, "jobs.yaml", manyJobs(jobfiles.BlockSize+1, "a"))
 	saveText(t, "crontab", "CRON_TZ=UTC\n@daily /bin/a\n@daily /bin/b\n")
 	for _, c := range []struct{ line, want string }{
-		{"apply -f jobs.yaml --addr " + s.Addr, fmt.Sprintf(": %d of %d changes are confirmed; run apply again to continue", jobfiles.ApplyBlock, jobfiles.ApplyBlock+1)},
+		{"apply -f jobs.yaml --addr " + s.Addr, fmt.Sprintf(": %d of %d changes are confirmed; run apply again to continue", jobfiles.BlockSize, jobfiles.BlockSize+1)},
 		{"jobs export --addr " + s.Addr, ": the export is incomplete after 0 jobs"},
 		{"convert crontab", ": the output is incomplete after 1 of 2 jobs"},
 		{"version", ""}, // it never checks its context
@@ -46,7 +46,7 @@ func TestACommandThatIsInterruptedDuringARequestSaysHowFarItGot(t *testing.T) {
 	s := startForBackup(t)
 	saveText(t, "jobs.yaml", manyJobs(2, "a"))
 	for _, c := range []struct{ line, call, want string }{
-		{"apply -f jobs.yaml", "PutJob", "nothing was changed"},
+		{"apply -f jobs.yaml", "BatchCalls", "nothing was changed"},
 		{"backup create --to b", "ExportShard", "no backup was made; 0 of 4 shards had been read"},
 		{"cluster verify", "VerifyCluster", "0 of 4 shards were checked"},
 		{"jobs list", "ListJobs", "the list is incomplete after 0 results"},

@@ -61,10 +61,7 @@ func (s splitter[Result]) results(from, to int) ([]Result, error) {
 	}
 	rest, err := s.results(middle, to)
 	if err != nil {
-		if failed, ok := errors.AsType[*Error](err); ok {
-			failed.NotApplied, failed.refused = false, false // the first half was applied
-		}
-		return nil, err
+		return nil, mayBeApplied(err) // the first half was applied
 	}
 	return append(results, rest...), nil
 }

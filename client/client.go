@@ -60,6 +60,7 @@ type Client struct {
 	schedules  carillonv1connect.ScheduleServiceClient
 	access     carillonv1connect.AccessServiceClient
 	audit      carillonv1connect.AuditServiceClient
+	batches    carillonv1connect.BatchServiceClient
 	backlog    carillonv1connect.BacklogServiceClient
 	activity   carillonv1connect.ActivityServiceClient
 	events     carillonv1connect.EventServiceClient
@@ -211,6 +212,7 @@ func (c *Client) connect(doer connecthttp.HTTPClient) {
 	c.schedules = carillonv1connect.NewScheduleServiceClient(c.rpc)
 	c.access = carillonv1connect.NewAccessServiceClient(c.rpc)
 	c.audit = carillonv1connect.NewAuditServiceClient(c.rpc)
+	c.batches = carillonv1connect.NewBatchServiceClient(c.rpc)
 	c.backlog = carillonv1connect.NewBacklogServiceClient(c.rpc)
 	c.activity = carillonv1connect.NewActivityServiceClient(c.rpc)
 	c.events = carillonv1connect.NewEventServiceClient(c.rpc)

@@ -67,6 +67,8 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"ListOccurrences": {`{"tenant":"acme","id":"failed"}`, asViewer},
 	"BackfillJob":     {`{"tenant":"acme","id":"hourly","from":"2026-01-01T00:00:00Z","to":"2026-01-01T00:00:01Z"}`, asProducer},
 	"CancelBackfill":  {`{"tenant":"acme","id":"hourly","backfillId":"none"}`, asProducer},
+	"BatchCalls":      {`{"calls":[{"getJob":` + acmeJob + `}]}`, asViewer},
+	"SyncSchedules":   {`{"tenant":"acme","name":"set","version":1,"jobs":[{"id":"declared",` + acmeSpec[1:] + `]}`, asProducer},
 	"PreviewSchedule": {`{"schedule":{"delay":"1s"}}`, asViewer + andStranger},
 	"ListZoneChanges": {`{"tenant":"acme"}`, asOperator + " viewer"},
 

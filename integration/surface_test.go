@@ -22,7 +22,7 @@ var commands = map[protoreflect.Name]string{
 	"CreateJob": "jobs create", "BatchCreateJobs": "jobs import", "GetJob": "jobs get", "ListJobs": "jobs list",
 	"UpdateJob": "jobs update", "PutJob": "jobs put", "PauseJob": "jobs pause", "ResumeJob": "jobs resume", "DeleteJob": "jobs delete",
 	"TriggerJob": "jobs trigger", "GetJobHistory": "jobs history", "ListOccurrences": "jobs occurrences",
-	"BackfillJob": "jobs backfill", "CancelBackfill": "jobs cancel-backfill",
+	"BatchCalls": "apply", "BackfillJob": "jobs backfill", "CancelBackfill": "jobs cancel-backfill",
 	"PreviewSchedule": "schedule preview", "PreviewResume": "jobs resume", "ListZoneChanges": "schedule zone-changes",
 	"GetExecution": "executions get", "ListExecutions": "executions list", "CancelExecution": "executions cancel",
 	"GetExecutionLogs": "executions logs", "ListSteps": "executions steps",
@@ -57,6 +57,7 @@ var commands = map[protoreflect.Name]string{
 	"SplitShard": "cluster split", "CancelSplit": "cluster split", "GetSplit": "cluster split",
 	"GetAutoSplit": "cluster auto-split", "UpdateAutoSplit": "cluster auto-split",
 	"GetRegions": "region status", "SetRegions": "region set", "SwitchOver": "region switchover", "FailOver": "region failover",
+	"SyncSchedules": "apply", // with --prune, it does the same for files
 }
 
 // workerCalls are the calls that client.Worker makes. They have no command and no client method of their own.

@@ -18,6 +18,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/fsm/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/bulk"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/cluster"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/executions"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/jobs"
@@ -491,6 +492,7 @@ type testServer struct {
 	*tenantHandlers
 	*pauseHandlers
 	*clusterHandlers
+	*bulkHandlers
 }
 
 type (
@@ -502,11 +504,14 @@ type (
 	tenantHandlers    = queues.Tenants
 	pauseHandlers     = queues.Pauses
 	clusterHandlers   = cluster.Service
+	bulkHandlers      = bulk.Service
 )
 
 func withHandlers(a *assembly) *testServer {
 	api := a.services
-	return &testServer{a.server, a, api.jobs, api.schedules, api.workers, api.executions, api.queues, api.tenants, api.pauses, api.cluster}
+	return &testServer{
+		a.server, a, api.jobs, api.schedules, api.workers, api.executions, api.queues, api.tenants, api.pauses, api.cluster, api.bulk,
+	}
 }
 
 // memoryInUse returns the bytes that requests hold.

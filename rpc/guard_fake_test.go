@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -24,6 +25,8 @@ type guardedScene struct {
 
 	mode    access.Mode
 	callers map[string][]access.Grant
+	// mu guards what the limiter and the audit log record, because nested calls run concurrently.
+	mu sync.Mutex
 	// records has one line for each call of the audit log. auditErr makes it fail.
 	records  []string
 	auditErr error
@@ -97,6 +100,8 @@ func (g *guardedScene) TakeCaller(access.Caller, int) error {
 }
 
 func (g *guardedScene) TakeTenant(tenant string, n int) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	if g.tenantLimit > 0 && g.charged[tenant] >= g.tenantLimit {
 		return &access.Limited{Reason: "tenant", RetryAfter: 2 * time.Second}
 	}
@@ -105,10 +110,14 @@ func (g *guardedScene) TakeTenant(tenant string, n int) error {
 }
 
 func (g *guardedScene) Observe(_ access.Caller, i access.Incident) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	g.incidents = append(g.incidents, i)
 }
 
 func (g *guardedScene) Count(a access.Action, outcome string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	g.records = append(g.records, fmt.Sprintf("%s %d %s %s %s", a.Caller.Identity, a.Category, a.Name, a.Target, outcome))
 	g.details = append(g.details, a.Detail)
 }

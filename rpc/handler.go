@@ -54,6 +54,7 @@ func assemble(opts Options) (*assembly, error) {
 		},
 		RequireLevel: a.services.level.RequireLevel, MaxPayloadBytes: opts.MaxPayloadBytes,
 	}, a.services.methods())
+	a.services.bulk.Call = a.server.Nested
 	if err == nil && opts.MetricsPage != nil {
 		a.server.MountMetrics(opts.MetricsPage)
 	}

@@ -523,6 +523,11 @@ func limitEdges() map[string][]edge {
 			callEdge("items", (*testServer).BatchCreateJobs, batchOf(1), batchOf(0)),
 			callEdge("items", (*testServer).BatchCreateJobs, batchOf(10_000), batchOf(10_001)),
 		},
+		"batch_calls": {
+			callEdge("calls", (*testServer).BatchCalls, getsOf(1, "a"), getsOf(0, "a")),
+			callEdge("calls", (*testServer).BatchCalls, getsOf(1_000, "a"), getsOf(1_001, "a")),
+		},
+		"schedule_set": scheduleSetEdges(),
 		// The transport's, tested in transport_test.go, intake_test.go and turns_test.go, and package manifest's.
 		"batch_bytes": nil, "inflight_bytes": nil, "refused_bytes": nil, "turns": nil, "parts": nil, "apply_file": nil,
 		// Tested with the calls that they apply to, in package fsm and in package backend.

@@ -3,6 +3,7 @@ package rpc
 import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/activity"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/bulk"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/cluster"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/credentials"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/events"
@@ -23,6 +24,7 @@ type services struct {
 	level *propose.LevelGate
 
 	jobs        *jobs.Service
+	bulk        *bulk.Service
 	schedules   *schedules.Service
 	workers     *workers.Service
 	executions  *executions.Service
@@ -64,6 +66,7 @@ func newServices(opts Options) *services {
 	return &services{
 		level: level,
 		jobs:  jobService,
+		bulk:  &bulk.Service{TimeSlice: bulk.DefaultTimeSlice}, // its Call needs the server
 		executions: &executions.Service{
 			Shards: shards, Level: level, Tasks: gate, Clock: clock, MaxPayload: opts.MaxPayloadBytes, Events: eventLog,
 			Stopping: opts.Stopping, Log: log,
@@ -107,6 +110,8 @@ func (s *services) methods() []*transport.Method {
 		transport.Unary(s.jobs.PauseJob), transport.Unary(s.jobs.ResumeJob), transport.Unary(s.jobs.DeleteJob),
 		transport.Unary(s.jobs.TriggerJob), transport.Unary(s.jobs.GetJobHistory), transport.Unary(s.jobs.ListOccurrences),
 		transport.Unary(s.jobs.BackfillJob), transport.Unary(s.jobs.CancelBackfill), transport.Unary(s.jobs.PreviewResume),
+
+		transport.Unary(s.bulk.BatchCalls), transport.Unary(s.bulk.SyncSchedules),
 
 		transport.Unary(s.schedules.PreviewSchedule), transport.Unary(s.schedules.ListZoneChanges),
 

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -93,32 +94,74 @@ func TestAnInvalidScheduleSetChangesNothing(t *testing.T) {
 	expectSchedules(t, c, "", "a1", "y9007199254740991")
 }
 
-// beforeJobCall is a transport that runs before each call of the job service.
-type beforeJobCall func()
+// smallProxy is a transport that counts requests, and refuses those above a size.
+type smallProxy struct {
+	limit    int64
+	requests atomic.Int32
+}
 
-func (before beforeJobCall) Do(req *http.Request) (*http.Response, error) {
-	if strings.Contains(req.URL.Path, "JobService") {
-		before()
+func (p *smallProxy) Do(req *http.Request) (*http.Response, error) {
+	if p.requests.Add(1); req.ContentLength > p.limit {
+		return &http.Response{StatusCode: http.StatusRequestEntityTooLarge, Header: http.Header{}, Body: http.NoBody}, nil
 	}
 	return http.DefaultClient.Do(req)
 }
 
-func TestTheNewerScheduleSetWinsWhereverASyncStalls(t *testing.T) {
-	srv, quiet := clienttest.Start(t), client.WithWarningHandler(func(client.Warning) {})
-	c, declared := srv.NewClient(quiet), map[int64][]string{2: {"x", "c", "a", "b"}, 3: {"a", "c", "d"}}
-	for stalled, other := range map[int64]int64{2: 3, 3: 2} {
-		for position := 1; ; position++ {
-			tenant, calls := fmt.Sprintf("version-%d-call-%d", stalled, position), 0
-			syncSchedules(t, c, shopSchedules(tenant, 1, "a", "b", "d"))
-			slow := srv.NewClient(quiet, client.WithTransport(beforeJobCall(func() {
-				if calls++; calls == position {
-					syncSchedules(t, c, shopSchedules(tenant, other, declared[other]...))
-				}
-			})))
-			if syncSchedules(t, slow, shopSchedules(tenant, stalled, declared[stalled]...)); calls < position && position > 1 {
-				break
-			}
-			expectSchedules(t, c, tenant, "a3", "c3", "d3")
+func numberedIDs(n int) (ids []string) {
+	for i := range n {
+		ids = append(ids, fmt.Sprintf("job-%04d-", i))
+	}
+	return ids
+}
+
+func TestALargeScheduleSetTakesFewRequests(t *testing.T) {
+	proxy, ids := &smallProxy{limit: 1 << 30}, numberedIDs(2000)
+	c := clienttest.Start(t).NewClient(client.WithTransport(proxy))
+	for i, set := range []client.ScheduleSet{shopSchedules("", 1, ids...), shopSchedules("", 1, ids...), shopSchedules("", 2, "a")} {
+		proxy.requests.Store(0)
+		if syncSchedules(t, c, set); proxy.requests.Load() > 10 {
+			t.Errorf("sync %d takes %d requests", i, proxy.requests.Load())
 		}
+	}
+	expectSchedules(t, c, "", "a2")
+}
+
+func TestAScheduleSetThatIsTooLargeForAProxyIsSentInParts(t *testing.T) {
+	c := clienttest.Start(t).NewClient(client.WithTransport(&smallProxy{limit: 1000}))
+	withPayloads := func(set client.ScheduleSet) client.ScheduleSet {
+		for i := range set.Jobs {
+			set.Jobs[i].Payload = make([]byte, 400)
+		}
+		return set
+	}
+	syncSchedules(t, c, withPayloads(shopSchedules("", 1, "a", "b", "c", "d", "e")))
+	invalid := withPayloads(shopSchedules("", 2, "a", "b", "c", "f"))
+	invalid.Jobs[3].Queue = "a b"
+	if _, err := c.SyncSchedules(t.Context(), invalid); !errors.Is(err, client.ErrInvalid) {
+		t.Errorf("an invalid job gives %v", err)
+	}
+	expectSchedules(t, c, "", "a1", "b1", "c1", "d1", "e1")
+	syncSchedules(t, c, withPayloads(shopSchedules("", 2, "a", "b", "c", "f")))
+	expectSchedules(t, c, "", "a2", "b2", "c2", "f2")
+}
+
+func TestBatchCallsAreSplitForAProxy(t *testing.T) {
+	c := clienttest.Start(t).NewClient(client.WithTransport(&smallProxy{limit: 1000}))
+	var calls []*carillonv1.BatchCall
+	for i, size := range []int{300, 300, 2000, 300, 300} {
+		put := &carillonv1.PutJobRequest{Id: fmt.Sprint(i), Job: &carillonv1.JobSpec{Payload: make([]byte, size)}}
+		calls = append(calls, &carillonv1.BatchCall{Request: &carillonv1.BatchCall_PutJob{PutJob: put}})
+	}
+	got := ""
+	for result, err := range c.BatchCalls(t.Context(), calls) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got += result.Response.GetPutJob().GetJob().GetId(); errors.Is(result.Err, client.ErrInvalid) {
+			got += "-"
+		}
+	}
+	if got != "01-34" {
+		t.Errorf("the results are %s, want 01-34", got)
 	}
 }

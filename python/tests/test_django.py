@@ -421,6 +421,12 @@ def test_the_app_of_the_backend_declares_schedules_on_a_test_server(project, car
     assert carillon_server.client.call("JobService/GetJob", {"id": "report"})["job"]["headers"]["handler"] == tasks.echo.module_path
 
 
+def test_many_schedules_of_tasks_take_few_requests(project, make_app, proxy):
+    schedules = {f"report-{i}": (carillon.django.job(tasks.echo, [i]), {"cron": "0 6 1 1 *"}) for i in range(50)}
+    assert make_app(proxy.address).client.sync_schedules("shop", schedules, version=1, tenant="django-schedules")
+    assert len(proxy.calls) < 10
+
+
 def test_a_transaction_on_another_database_needs_its_outbox(project, pytestconfig, cleanup):
     connect("other", other := databases.create("sqlite", pytestconfig), cleanup)
     with transaction.atomic("other"):

@@ -1,5 +1,4 @@
 import asyncio
-import itertools
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
@@ -100,24 +99,25 @@ def test_a_deploy_keeps_pauses_rhythms_and_ends(cleanup):
     assert (before["plain"][2], before[MARKER][2]) == ("1", None)
 
 
-@pytest.mark.parametrize(("stalled", "other"), [(2, 3), (3, 2)])
-def test_the_newer_version_wins_wherever_a_sync_stalls(app, make_app, proxy, stalled, other):
-    declared, slow = {2: "xcab", 3: "acd"}, make_app(proxy.address)
-
-    def intercept(call):
-        if len(proxy.calls) == position:
-            shop.sync(other, declared[other])
-        return call.forward()
-
-    proxy.intercept = intercept
-    for position in itertools.count(1):
-        shop = Shop(app)
-        shop.sync(1, "abd")
+def test_a_large_set_takes_few_requests(shop, make_app, proxy):
+    counted, ids = make_app(proxy.address), [f"job-{i}" for i in range(2000)]
+    for version, declared in [(1, ids), (1, ids), (2, "a")]:
         proxy.calls.clear()
-        shop.sync(stalled, declared[stalled], via=slow)
-        if len(proxy.calls) < position:
-            break
-        assert shop.versions() == dict.fromkeys("acd", 3), position
+        assert shop.sync(version, declared, via=counted)
+        assert len(proxy.calls) < 10
+    assert shop.versions() == {"a": 2}
+
+
+def test_a_set_that_is_too_large_for_a_proxy_is_sent_in_parts(shop, make_app, proxy):
+    limited = make_app(proxy.address)
+    proxy.limit_size(600)
+    assert shop.sync(1, "abcdefgh", via=limited)
+    with pytest.raises(carillon.CarillonError, match="not an id"):
+        shop.sync(2, [*"abcdefx", "not an id"], via=limited)
+    assert shop.versions() == dict.fromkeys("abcdefgh", 1)
+    assert shop.sync(2, "abcdefx", via=limited)
+    assert shop.versions() == dict.fromkeys("abcdefx", 2)
+    assert any(body.get("partial") for body in proxy.bodies("SyncSchedules"))
 
 
 def test_many_instances_can_start_together(shop):

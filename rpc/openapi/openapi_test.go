@@ -210,6 +210,8 @@ func callJobs(c *checker) {
 	const hourly = `{"cron": {"lines": ["0 * * * *"], "zone": "Europe/Berlin"}}`
 	c.ok("POST /v1/jobs", `{"id": "report", "schedule": `+hourly+`, "payloadJson": {"pages": [1, null]}}`, "Idempotency-Key", "first")
 	c.ok("POST /v1/jobs", `{"id": ".."}`) // it gets a warning
+	c.ok("POST /v1/calls:batch", `{"calls": [{"previewSchedule": {"schedule": {"delay": "1s"}}}, {"getJob": {"id": "missing"}}]}`)
+	c.ok("POST /v1/schedule-sets/shop/sync", `{"tenant": "sets", "version": "1", "validateOnly": true}`)
 	c.ok("POST /v1/jobs:batchCreate", `{"withDetails": true, "items": [{"job": {"id": "a", "payload": "AAE="}}, {"job": {"id": "b", "priority": 99}}]}`)
 	c.ok("PUT /v1/jobs/poll", `{"schedule": {"every": {"interval": "1800s"}}, "payloadJson": null}`)
 	c.ok("PATCH /v1/jobs/report?expectedVersion=1", `{"priority": 9}`)

@@ -6,6 +6,7 @@ import { ActivityService } from "./gen/carillon/v1/activity_service_pb.js";
 import { AuditService } from "./gen/carillon/v1/audit_service_pb.js";
 import { BacklogService } from "./gen/carillon/v1/backlog_service_pb.js";
 import { BackupService } from "./gen/carillon/v1/backup_service_pb.js";
+import { BatchService } from "./gen/carillon/v1/batch_service_pb.js";
 import { ClusterService } from "./gen/carillon/v1/cluster_service_pb.js";
 import { EventService } from "./gen/carillon/v1/event_service_pb.js";
 import type { Execution } from "./gen/carillon/v1/execution_pb.js";
@@ -71,6 +72,7 @@ export class Carillon {
   readonly access: Client<typeof AccessService>;
   readonly audit: Client<typeof AuditService>;
   readonly backlog: Client<typeof BacklogService>;
+  readonly batches: Client<typeof BatchService>;
   readonly activity: Client<typeof ActivityService>;
   readonly events: Client<typeof EventService>;
   readonly backups: Client<typeof BackupService>;
@@ -104,6 +106,7 @@ export class Carillon {
     this.access = createClient(AccessService, transport);
     this.audit = createClient(AuditService, transport);
     this.backlog = createClient(BacklogService, transport);
+    this.batches = createClient(BatchService, transport);
     this.activity = createClient(ActivityService, transport);
     this.events = createClient(EventService, transport);
     this.backups = createClient(BackupService, transport);

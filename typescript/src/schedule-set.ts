@@ -1,16 +1,14 @@
-/** Named sets of recurring jobs. client/schedule_set.go explains the protocol, which all SDKs share. */
-import { create, type MessageInitShape } from "@bufbuild/protobuf";
+/** Declares a named set of recurring jobs, in as few SyncSchedules requests as its size allows. */
+import { create, toBinary, type MessageInitShape } from "@bufbuild/protobuf";
 import type { Carillon } from "./client.js";
-import { CarillonError, Code } from "./errors.js";
+import { CarillonError, isTooLarge } from "./errors.js";
 import { checkFields } from "./fields.js";
-import { JobSpecSchema, type Job, type JobSpec } from "./gen/carillon/v1/job_pb.js";
-import { every } from "./schedule.js";
+import { JobSpecSchema, type JobSpec } from "./gen/carillon/v1/job_pb.js";
 import type { WarningHandler } from "./warnings.js";
 
-const setLabel = "carillon/schedule-set";
-const versionLabel = "carillon/schedule-version";
-const markerPrefix = "carillon.schedules.";
-const neverDueMs = 99 * 365 * 86_400_000;
+// The limits of one request, which keep it well within the time of a try.
+const maxJobs = 2500;
+const maxBytes = 8 << 20;
 
 /** Options of {@link syncSchedules}. */
 export interface SyncOptions {
@@ -43,138 +41,78 @@ export async function syncSchedules(
   if (Object.prototype.toString.call(jobs) !== "[object Object]") {
     throw new TypeError("the jobs of a schedule set must be an object whose keys are their ids");
   }
-  const specs = new Map<string, JobSpec>();
-  for (const [id, job] of Object.entries(jobs)) {
+  const specs = Object.entries(jobs).map(([id, job]) => {
     checkFields(JobSpecSchema, job, `job "${id}"`);
-    const spec = create(JobSpecSchema, job);
-    if (id.startsWith(markerPrefix)) {
-      throw new RangeError(`the id "${id}" must not begin with ${markerPrefix}`);
+    if ((job.id || id) !== id) {
+      throw new RangeError(`job "${id}" must not have another id`);
     }
-    if (spec.schedule?.when.case !== "every" && spec.schedule?.when.case !== "cron") {
-      throw new TypeError(`job "${id}" needs a recurring schedule`);
-    }
-    specs.set(id, { ...spec, labels: { ...spec.labels, [setLabel]: name, [versionLabel]: String(options.version) } });
+    return { ...create(JobSpecSchema, job), id };
+  });
+  const newer = await syncInParts(carillon, name, specs, options);
+  if (newer) {
+    const { version, onWarning = ({ message }) => console.warn(message) } = options;
+    const ignored = `schedule set ${name} is at version ${newer}, so version ${version} was ignored`;
+    onWarning({ code: "schedule_set_outdated", message: `${ignored}; to roll back, delete the job carillon.schedules.${name} first` });
   }
-  return new ScheduleSync(carillon.jobs, name, specs, { ...options, tenant: options.tenant || "default" }).run();
+  return !newer;
 }
 
-/** One call of syncSchedules. */
-class ScheduleSync {
-  readonly #jobs: Carillon["jobs"];
-  readonly #name: string;
-  readonly #markerId: string;
-  readonly #specs: Map<string, JobSpec>;
-  readonly #options: SyncOptions;
-  readonly #created: Job[] = [];
+/** The fields that differ between the requests for one set. */
+interface Part {
+  jobs: JobSpec[];
+  partial?: boolean;
+  validateOnly?: boolean;
+  otherIds?: string[];
+  resumeToken?: string;
+}
 
-  constructor(jobs: Carillon["jobs"], name: string, specs: Map<string, JobSpec>, options: SyncOptions) {
-    this.#jobs = jobs;
-    this.#name = name;
-    this.#markerId = markerPrefix + name;
-    this.#specs = specs;
-    this.#options = options;
-  }
-
-  async run(): Promise<boolean> {
-    // Another instance may be first at every job.
-    for (let tries = 0; tries < this.#specs.size + 10; tries++) {
-      const marker = await this.#get(this.#markerId);
-      if (versionOf(marker) > this.#options.version) {
-        await this.#giveWay(versionOf(marker));
-        return false;
-      }
-      if (
-        await this.#write(marker)
-          .then(() => this.#prune())
-          .catch(ignore(Code.Aborted, Code.NotFound))
-      ) {
-        return true;
-      }
-    }
-    throw new CarillonError(`schedule set ${this.#name} keeps changing; give different declarations different versions`, Code.Aborted);
-  }
-
-  async #write(marker: Job | undefined): Promise<void> {
-    const plan = [];
-    for (const [id, spec] of this.#specs) {
-      const current = await this.#get(id);
-      const owner = current?.labels[setLabel] ?? this.#name;
-      if (owner !== this.#name) {
-        throw new CarillonError(`job ${id} belongs to schedule set ${owner}; remove it there, or use another id`, Code.AlreadyExists);
-      }
-      await this.#put(id, spec, current, { validateOnly: true });
-      plan.push({ id, spec, current });
-    }
-    const queue = (plan[0]?.spec ?? marker)?.queue;
-    const labels = { [versionLabel]: String(this.#options.version) };
-    await this.#put(this.#markerId, create(JobSpecSchema, { queue, labels, schedule: every(neverDueMs) }), marker);
-    for (const { id, spec, current } of plan) {
-      const job = await this.#put(id, spec, current);
-      if (job && !current) {
-        this.#created.push(job);
-      }
-    }
-  }
-
-  /** Returns false if another version has taken over. */
-  async #prune(): Promise<boolean> {
-    const { tenant, signal, version } = this.#options;
-    const label = [`${setLabel}=${this.#name}`];
-    const obsolete = [];
-    let pageToken = "";
-    do {
-      const page = await this.#jobs.listJobs({ tenant, label, recurring: true, pageSize: 1000, pageToken }, { signal });
-      obsolete.push(...page.jobs.filter(({ id }) => !this.#specs.has(id)));
-      pageToken = page.nextPageToken;
-    } while (pageToken);
-    if (versionOf(await this.#get(this.#markerId)) !== version) {
-      return false;
-    }
-    for (const job of obsolete) {
-      await this.#delete(job);
-    }
-    return true;
-  }
-
-  async #giveWay(stored: number): Promise<void> {
-    for (const job of this.#created) {
-      await this.#delete(job).catch(ignore(Code.Aborted));
-    }
-    const { version, onWarning = ({ message }) => console.warn(message) } = this.#options;
-    const ignored = `schedule set ${this.#name} is at version ${stored}, so version ${version} was ignored`;
-    onWarning({ code: "schedule_set_outdated", message: `${ignored}; to roll back, delete the job ${this.#markerId} first` });
-  }
-
-  async #get(id: string): Promise<Job | undefined> {
-    const { tenant, signal } = this.#options;
-    return (await this.#jobs.getJob({ id, tenant }, { signal }).catch(ignore(Code.NotFound)))?.job;
-  }
-
-  async #put(id: string, job: JobSpec, current: Job | undefined, { validateOnly = false } = {}): Promise<Job | undefined> {
-    const { tenant, signal } = this.#options;
-    const request = { id, tenant, job, validateOnly, expectedVersion: current?.version, mustNotExist: !current };
+/** Returns the set's version if that is higher, or else 0. If a proxy refuses a request's size, it starts again with smaller parts. */
+async function syncInParts(carillon: Carillon, name: string, jobs: JobSpec[], { tenant, version, signal }: SyncOptions): Promise<bigint> {
+  let requests = requestsFor(jobs, maxBytes);
+  for (let request; (request = requests.shift());) {
     try {
-      return (await this.#jobs.putJob(request, { signal })).job;
-    } catch (error) {
-      if (error instanceof CarillonError) {
-        error.message = `schedule ${id}: ${error.message}`;
+      const response = await carillon.jobs.syncSchedules({ name, tenant, version: BigInt(version), ...request }, { signal });
+      if (response.newerVersion) {
+        return response.newerVersion;
       }
-      throw error;
+      if (response.resumeToken) {
+        requests.unshift({ ...request, resumeToken: response.resumeToken });
+      }
+    } catch (error) {
+      if (!(error instanceof CarillonError)) {
+        throw error;
+      }
+      if (!isTooLarge(error) || request.jobs.length < 2) {
+        throw Object.assign(error, { message: `schedule set ${name}: ${error.message}`, notApplied: false });
+      }
+      requests = requestsFor(jobs, request.jobs.reduce((sum, job) => sum + sizeOf(job), 0) / 2);
     }
   }
-
-  async #delete({ id, version }: Job): Promise<void> {
-    const { tenant, signal } = this.#options;
-    await this.#jobs.deleteJob({ id, tenant, expectedVersion: version }, { signal }).catch(ignore(Code.NotFound));
-  }
+  return 0n;
 }
 
-const versionOf = (marker: Job | undefined) => Number(marker?.labels[versionLabel]) || 0;
+const sizeOf = (job: JobSpec) => toBinary(JobSpecSchema, job).length;
 
-function ignore(...codes: Code[]): (error: unknown) => undefined {
-  return (error) => {
-    if (!(error instanceof CarillonError && codes.includes(error.code))) {
-      throw error;
+/** Returns the requests that declare a set, in order. */
+function requestsFor(all: JobSpec[], limit: number): Part[] {
+  let part: JobSpec[] = [];
+  const parts = [part];
+  let used = 0;
+  for (const job of all) {
+    const size = sizeOf(job);
+    if (part.length === maxJobs || (part.length > 0 && used + size > limit)) {
+      parts.push((part = []));
+      used = 0;
     }
-  };
+    part.push(job);
+    used += size;
+  }
+  if (parts.length === 1) {
+    return [{ jobs: all }];
+  }
+  return [
+    ...parts.map((jobs) => ({ jobs, partial: true, validateOnly: true })),
+    ...parts.map((jobs) => ({ jobs, partial: true })),
+    { jobs: all.slice(0, 1), otherIds: all.slice(1).map(({ id }) => id) },
+  ];
 }

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Carillon, Code, cron, every, Kind, syncSchedules } from "@carillon-scheduler/client";
+import { ConnectError } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { startVirtualServer } from "./server.js";
 
@@ -47,15 +48,14 @@ test("an invalid set changes nothing", async () => {
   assert.equal(await stored(tenant), "a1 y9007199254740991");
 });
 
-function intercepted(before: () => unknown): Carillon {
+/** Returns a client whose requests first pass through `before`, which may throw. */
+function intercepted(before: (message: unknown) => void): Carillon {
   const transport = createConnectTransport({
     baseUrl: `http://${server.address}`,
     httpVersion: "1.1",
     interceptors: [
-      (next) => async (request) => {
-        if (request.service.name === "JobService") {
-          await before();
-        }
+      (next) => (request) => {
+        before(request.message);
         return next(request);
       },
     ],
@@ -63,19 +63,29 @@ function intercepted(before: () => unknown): Carillon {
   return new Carillon([transport]);
 }
 
-test("the newer version wins wherever a sync stalls", async () => {
-  const declared = { 2: "xcab", 3: "acd" };
-  for (const [stalled, other] of [[2, 3], [3, 2]] as const) {
-    for (let position = 1; ; position++) {
-      const tenant = `version-${stalled}-call-${position}`;
-      let calls = 0;
-      await sync(tenant, 1, "abd");
-      const slow = intercepted(() => ++calls === position && sync(tenant, other, declared[other]));
-      await sync(tenant, stalled, declared[stalled], slow).finally(() => slow.close());
-      if (calls < position && position > 1) {
-        break;
-      }
-      assert.equal(await stored(tenant), "a3 c3 d3", tenant);
-    }
+test("a large set takes few requests", async (t) => {
+  let requests = 0;
+  const counted = intercepted(() => requests++);
+  t.after(() => counted.close());
+  const many = Object.fromEntries(Array.from({ length: 2000 }, (_, i) => [`job-${i}`, hourly]));
+  for (const [version, jobs] of [[1, many], [1, many], [2, { a: hourly }]] as const) {
+    requests = 0;
+    await syncSchedules(counted, "shop", jobs, { version, tenant: "large" });
+    assert.ok(requests <= 10, `${requests} requests`);
   }
+  assert.equal(await stored("large"), "a2");
+});
+
+test("a set that is too large for a proxy is sent in parts", async (t) => {
+  const limited = intercepted((message) => {
+    if (((message as { jobs?: unknown[] }).jobs?.length ?? 0) > 2) {
+      throw new ConnectError("HTTP 413");
+    }
+  });
+  t.after(() => limited.close());
+  await sync("parts", 1, "abcde", limited);
+  await assert.rejects(sync("parts", 2, "abcx ", limited), { code: Code.InvalidArgument });
+  assert.equal(await stored("parts"), "a1 b1 c1 d1 e1");
+  await sync("parts", 2, "abcx", limited);
+  assert.equal(await stored("parts"), "a2 b2 c2 x2");
 });

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
@@ -102,12 +104,12 @@ func (p *publisher) publish(ctx context.Context, t *table) error {
 	if err != nil {
 		return err
 	}
-	for id, pause := range p.pauses {
-		if err := jobfiles.CompletePause(ctx, p.api, pause); err != nil {
-			return fmt.Errorf("pause job %s: %w", id, err)
-		}
-		p.log.Info("a line starts paused", "job", id, "pause_reason", pause.GetReason())
-		delete(p.pauses, id)
+	err = jobfiles.CompletePauses(ctx, p.api, slices.Collect(maps.Values(p.pauses)), func(pause *carillonv1.PauseJobRequest) {
+		p.log.Info("a line starts paused", "job", pause.GetId(), "pause_reason", pause.GetReason())
+		delete(p.pauses, pause.GetId())
+	})
+	if err != nil {
+		return err
 	}
 	p.retiredEarlier = map[string]bool{}
 	for _, job := range p.retired {
@@ -124,76 +126,104 @@ func (p *publisher) publish(ctx context.Context, t *table) error {
 // and whose lines are in t. A retired job whose line has come back does not count as existing, because it can inherit a pause.
 func (p *publisher) retireOthers(ctx context.Context, t *table) (existing map[string]bool, returning []*carillonv1.Job, _ error) {
 	existing = map[string]bool{}
+	var active []*carillonv1.Job
+	var pauses []*carillonv1.BatchCall
 	for job, err := range p.api.ListJobs(ctx, p.source.listRequest()) {
 		if err != nil {
 			return nil, nil, fmt.Errorf("list the crontab's jobs: %w", err)
 		}
-		id, isKept, suspension := job.GetId(), t.lines[job.GetId()] != nil, t.suspension(job)
-		switch {
-		case !p.source.owns(job):
+		if !p.source.owns(job) {
 			continue
+		}
+		id, isKept, suspension := job.GetId(), t.lines[job.GetId()] != nil, t.suspension(job)
+		existing[id] = true
+		switch {
 		case isKept && job.GetState() == carillonv1.JobState_JOB_STATE_PAUSED && job.GetPausedBy() == pausedBy:
 			returning, existing[id] = append(returning, job), job.GetPauseReason() != retiredReason
-			continue
 		case !isKept && job.GetState() == carillonv1.JobState_JOB_STATE_ACTIVE:
-			job, err = p.api.PauseJob(ctx, &carillonv1.PauseJobRequest{
-				Id: id, Tenant: job.GetTenant(), ExpectedVersion: job.GetVersion(), PausedBy: pausedBy,
-				Reason: cmp.Or(suspension, retiredReason),
-			})
-		}
-		switch {
-		case errors.Is(err, client.ErrNotFound) && !isKept: // another host has deleted it
-		case err != nil:
-			return nil, nil, fmt.Errorf("change job %s: %w", id, err)
+			pause := &carillonv1.PauseJobRequest{
+				Id: id, Tenant: job.GetTenant(), ExpectedVersion: job.GetVersion(), PausedBy: pausedBy, Reason: cmp.Or(suspension, retiredReason),
+			}
+			active, pauses = append(active, job), append(pauses, &carillonv1.BatchCall{Request: &carillonv1.BatchCall_PauseJob{PauseJob: pause}})
 		case !isKept && suspension == "":
 			p.retired = append(p.retired, job)
 		}
-		existing[id] = true
+	}
+	for result, err := range p.api.BatchCalls(ctx, pauses) {
+		job := active[0]
+		active = active[1:]
+		switch err = cmp.Or(err, result.Err); {
+		case errors.Is(result.Err, client.ErrNotFound): // another host has deleted it
+		case err != nil:
+			return nil, nil, fmt.Errorf("change job %s: %w", job.GetId(), err)
+		case t.suspension(job) == "":
+			p.retired = append(p.retired, result.Response.GetPauseJob().GetJob())
+		}
 	}
 	return existing, returning, nil
 }
 
 // resume resumes the jobs that inherit no pause.
 func (p *publisher) resume(ctx context.Context, jobs []*carillonv1.Job) error {
+	var calls []*carillonv1.BatchCall
 	for _, job := range jobs {
-		if p.pauses[job.GetId()] != nil {
-			continue
+		if p.pauses[job.GetId()] == nil {
+			resume := &carillonv1.ResumeJobRequest{Id: job.GetId(), Tenant: job.GetTenant(), ExpectedVersion: job.GetVersion()}
+			calls = append(calls, &carillonv1.BatchCall{Request: &carillonv1.BatchCall_ResumeJob{ResumeJob: resume}})
 		}
-		request := &carillonv1.ResumeJobRequest{Id: job.GetId(), Tenant: job.GetTenant(), ExpectedVersion: job.GetVersion()}
-		if _, err := p.api.ResumeJob(ctx, request); err != nil {
-			return fmt.Errorf("change job %s: %w", job.GetId(), err)
+	}
+	next := 0
+	for result, err := range p.api.BatchCalls(ctx, calls) {
+		if err = cmp.Or(err, result.Err); err != nil {
+			return fmt.Errorf("change job %s: %w", calls[next].GetResumeJob().GetId(), err)
 		}
+		next++
 	}
 	return nil
 }
 
 // deleteRetired deletes the retired jobs that have no running command. It forgets those that someone else has changed.
 func (p *publisher) deleteRetired(ctx context.Context) {
-	var left []*carillonv1.Job
-	for i, job := range p.retired {
-		isRunning, err := p.isRunning(ctx, job)
-		if err == nil && !isRunning {
-			_, err = p.api.DeleteJob(ctx, &carillonv1.DeleteJobRequest{Id: job.GetId(), Tenant: job.GetTenant(), ExpectedVersion: job.GetVersion()})
-		}
-		switch {
-		case isRunning:
-			left = append(left, job)
-		case err == nil, errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrVersionConflict):
-		case exit.Code(ctx, err) == exit.Unavailable || ctx.Err() != nil:
-			p.retired = append(left, p.retired[i:]...)
-			return
-		default:
-			p.log.Warn("could not delete the job of a removed line; it stays paused", "job", job.GetId(), "error", err)
-		}
+	if len(p.retired) == 0 {
+		return
 	}
-	p.retired = left
+	if err := p.deleteIdle(ctx); err != nil && exit.Code(ctx, err) != exit.Unavailable && ctx.Err() == nil {
+		p.log.Warn("could not delete the jobs of removed lines; they stay paused", "jobs", len(p.retired), "error", err)
+		p.retired = nil
+	}
 }
 
-func (p *publisher) isRunning(ctx context.Context, job *carillonv1.Job) (bool, error) {
-	for _, err := range p.api.ListExecutions(ctx, &carillonv1.ListExecutionsRequest{
-		Tenant: job.GetTenant(), JobId: job.GetId(), State: carillonv1.ExecutionState_EXECUTION_STATE_LEASED, PageSize: 1,
+// deleteIdle leaves the jobs that it has not dealt with in p.retired.
+func (p *publisher) deleteIdle(ctx context.Context) error {
+	isRunning := map[string]bool{}
+	for e, err := range p.api.ListExecutions(ctx, &carillonv1.ListExecutionsRequest{
+		Tenant: p.source.tenant, Label: p.source.listRequest().Label, State: carillonv1.ExecutionState_EXECUTION_STATE_LEASED, PageSize: 1000,
 	}) {
-		return err == nil, err
+		if err != nil {
+			return err
+		}
+		isRunning[e.GetJobId()] = true
 	}
-	return false, nil
+	var running, idle []*carillonv1.Job
+	var calls []*carillonv1.BatchCall
+	for _, job := range p.retired {
+		if isRunning[job.GetId()] {
+			running = append(running, job)
+			continue
+		}
+		remove := &carillonv1.DeleteJobRequest{Id: job.GetId(), Tenant: job.GetTenant(), ExpectedVersion: job.GetVersion()}
+		idle, calls = append(idle, job), append(calls, &carillonv1.BatchCall{Request: &carillonv1.BatchCall_DeleteJob{DeleteJob: remove}})
+	}
+	for result, err := range p.api.BatchCalls(ctx, calls) {
+		if err != nil {
+			p.retired = append(running, idle...)
+			return err
+		}
+		if err := result.Err; err != nil && !errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrVersionConflict) {
+			p.log.Warn("could not delete the job of a removed line; it stays paused", "job", idle[0].GetId(), "error", err)
+		}
+		idle = idle[1:]
+	}
+	p.retired = running
+	return nil
 }

@@ -1,6 +1,7 @@
 package executions
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,11 +30,18 @@ func previewPurge(ctx context.Context, c *cmd.Call, ids []string, filter *carill
 		}
 		p = purgePreview{res.GetCount(), res.GetBlockedCount(), res.GetBlockedJobIds()}
 	}
-	for _, id := range slices.Compact(slices.Sorted(slices.Values(ids))) {
-		e, err := c.Client.GetExecution(ctx, &carillonv1.GetExecutionRequest{Id: id})
-		if err != nil && !errors.Is(err, client.ErrNotFound) {
+	ids = slices.Compact(slices.Sorted(slices.Values(ids)))
+	var calls []*carillonv1.BatchCall
+	for _, id := range ids {
+		get := &carillonv1.GetExecutionRequest{Id: id}
+		calls = append(calls, &carillonv1.BatchCall{Request: &carillonv1.BatchCall_GetExecution{GetExecution: get}})
+	}
+	for result, err := range c.Client.BatchCalls(ctx, calls) {
+		if err = cmp.Or(err, result.Err); err != nil && !errors.Is(result.Err, client.ErrNotFound) {
 			return err
 		}
+		id, e := ids[0], result.Response.GetGetExecution().GetExecution()
+		ids = ids[1:]
 		if e.GetState() != carillonv1.ExecutionState_EXECUTION_STATE_DEAD || e.GetRunId() != "" {
 			c.Print.Warnf("%s is not a dead letter", id)
 			continue

@@ -1,5 +1,6 @@
 // Package jobfiles implements the commands that read or write files of jobs: apply, convert, jobs import and jobs export. Packages
-// cli and jobs mount them, and package crontab uses parts of them. They send a bounded number of requests at once, and wait for all of them.
+// cli and jobs mount them, and package crontab uses parts of them. They send the calls for many jobs in batches, and
+// wait for all requests that they start.
 package jobfiles
 
 import (
@@ -18,9 +19,6 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/manifest"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
-
-// applyInFlight is the number of concurrent requests during an apply. Concurrent writes share the server's disk syncs.
-const applyInFlight = 32
 
 // ApplyCommand declares the apply command.
 func ApplyCommand() *cmd.Command {
@@ -171,6 +169,8 @@ func confirmPrune(ctx context.Context, c *cmd.Call, plan *plan) error {
 // plan lists the steps of an apply in file order, followed by the deletions.
 type plan struct {
 	steps []*step
+	// broken has the sequences in which a creation has failed. Their later steps remain untried.
+	broken map[sequenceID]bool
 }
 
 // The actions that a step can take.
@@ -183,7 +183,7 @@ const (
 	actionPast = "past"
 )
 
-// step is the planned change to one job, and its result. Only one goroutine works on a step at a time.
+// step is the planned change to one job, and its result.
 type step struct {
 	action string
 	// job is the definition from the file. Its Spec is nil for a deletion.
@@ -198,9 +198,6 @@ type step struct {
 	done bool
 	// err is the reason why the step failed, if it did.
 	err error
-	// A creation in a sequence waits for previous, if any, and closes ended when its own result is recorded.
-	previous *step
-	ended    chan struct{}
 }
 
 func (s *step) id() string {

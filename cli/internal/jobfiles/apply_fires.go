@@ -1,22 +1,24 @@
 package jobfiles
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // shownFires is the number of upcoming fire times, and of removed ones, that a dry run shows per job.
 const shownFires = 10
 
-// knownFires is the number of fire times of the old schedule that are searched for ones that the new schedule lacks.
-const knownFires = 1000
+// knownFires is the number of fire times of the old schedule that are searched for ones that the new schedule lacks. Usually the
+// first fewFires reach far enough.
+const (
+	knownFires = 1000
+	fewFires   = 2 * shownFires
+)
 
 // fireChange describes how a job's upcoming fire times change.
 type fireChange struct {
@@ -38,7 +40,7 @@ type fire struct {
 }
 
 // firesOf compares the server's previews of the current and planned schedules. It returns nil if the schedule is unchanged.
-func firesOf(ctx context.Context, c *cmd.Call, s *step) (*fireChange, error) {
+func firesOf(api *caller, s *step) (*fireChange, error) {
 	var old, new *carillonv1.Schedule
 	switch s.action {
 	case actionCreate:
@@ -51,19 +53,25 @@ func firesOf(ctx context.Context, c *cmd.Call, s *step) (*fireChange, error) {
 	if old == nil && new == nil || proto.Equal(old, new) {
 		return nil, nil
 	}
-	after, err := preview(ctx, c, s.id(), new, shownFires)
+	after, err := preview(api, s.id(), new, shownFires)
 	if err != nil {
 		return nil, err
 	}
-	wanted := uint32(knownFires)
+	wanted := uint32(fewFires)
 	if new == nil {
 		wanted = shownFires
 	}
-	before, err := preview(ctx, c, s.id(), old, wanted)
+	before, err := preview(api, s.id(), old, wanted)
 	if err != nil {
 		return nil, err
 	}
 	change := compareFires(before, after)
+	if change.atLeast && new != nil {
+		if before, err = preview(api, s.id(), old, knownFires); err != nil {
+			return nil, err
+		}
+		change = compareFires(before, after)
+	}
 	change.zones = slices.Compact(slices.DeleteFunc([]string{zoneOf(old), zoneOf(new)}, func(z string) bool { return z == "" }))
 	return change, nil
 }
@@ -85,11 +93,11 @@ type fires struct {
 	all   bool
 }
 
-func preview(ctx context.Context, c *cmd.Call, id string, s *carillonv1.Schedule, count uint32) (f fires, err error) {
+func preview(api *caller, id string, s *carillonv1.Schedule, count uint32) (f fires, err error) {
 	if s == nil {
 		return fires{all: true}, nil
 	}
-	res, err := c.Client.PreviewSchedule(ctx, &carillonv1.PreviewScheduleRequest{Schedule: s, JobId: id, Count: count})
+	res, err := api.previewSchedule(&carillonv1.PreviewScheduleRequest{Schedule: s, JobId: id, Count: count})
 	if err != nil {
 		return f, fmt.Errorf("preview job %s: %w", id, err)
 	}

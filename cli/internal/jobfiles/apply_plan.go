@@ -1,14 +1,12 @@
 package jobfiles
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
-	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
@@ -41,54 +39,32 @@ func planOf(ctx context.Context, c *cmd.Call, jobs []manifest.Job) (*plan, error
 		return plan, nil
 	}
 	bar := c.Print.Bar(int64(len(plan.steps)), "previewing")
-	return plan, each(ctx, plan.steps, bar, func(ctx context.Context, s *step) (err error) {
-		s.fires, err = firesOf(ctx, c, s)
+	return plan, inRounds(ctx, c.Client, plan.steps, bar, func(api *caller, s *step) (err error) {
+		s.fires, err = firesOf(api, s)
 		return err
 	})
 }
 
 // compare returns a plan with a step for each job. The steps of invalid jobs have an error.
 func compare(ctx context.Context, api *client.Client, jobs []manifest.Job, bar output.Progress) (*plan, error) {
-	plan := &plan{}
+	plan := &plan{broken: map[sequenceID]bool{}}
 	for _, job := range jobs {
 		plan.steps = append(plan.steps, &step{job: job})
 	}
-	err := each(ctx, plan.steps, bar, func(ctx context.Context, s *step) error { return s.decide(ctx, api) })
-	plan.orderSequences()
-	return plan, err
-}
-
-// each calls do concurrently for the steps and stops at the first error or when ctx ends. It advances bar.
-func each(ctx context.Context, steps []*step, bar output.Progress, do func(context.Context, *step) error) error {
-	calls, running := errgroup.WithContext(ctx)
-	calls.SetLimit(applyInFlight)
-	for _, s := range steps {
-		if running.Err() != nil {
-			break
-		}
-		calls.Go(func() error {
-			defer bar.Advance(1)
-			return do(running, s)
-		})
-	}
-	err := cmp.Or(calls.Wait(), ctx.Err())
-	if err != nil {
-		bar.Clear() // Only a completed bar clears itself.
-	}
-	return err
+	return plan, inRounds(ctx, api, plan.steps, bar, func(api *caller, s *step) error { return s.decide(api) })
 }
 
 // decide chooses the step's action. It has the server validate the file's job, and compares the result with the stored job.
-func (s *step) decide(ctx context.Context, api *client.Client) error {
+func (s *step) decide(api *caller) error {
 	if s.job.Spec.GetSchedule() == nil {
 		s.err = &exit.UsageError{Text: "has no schedule, so it would run again whenever the file is applied after its retention has ended; " +
 			"give it schedule.at, every or cron, or enqueue it with 'carillon jobs import'"}
 		return nil
 	}
 	if s.job.Spec.GetSequenceKey() != "" {
-		return s.decideInSequence(ctx, api)
+		return s.decideInSequence(api)
 	}
-	planned, err := api.PutJob(ctx, &carillonv1.PutJobRequest{
+	planned, err := api.putJob(&carillonv1.PutJobRequest{
 		Id: s.id(), Job: s.job.Spec, ValidateOnly: true,
 	})
 	switch {
@@ -99,7 +75,7 @@ func (s *step) decide(ctx context.Context, api *client.Client) error {
 		return fmt.Errorf("check job %s: %w", s.id(), err)
 	}
 	if planned.GetOutcome() != carillonv1.PutOutcome_PUT_OUTCOME_CREATED {
-		current, err := api.GetJob(ctx, &carillonv1.GetJobRequest{Id: s.id(), Tenant: s.tenant()})
+		current, err := api.getJob(&carillonv1.GetJobRequest{Id: s.id(), Tenant: s.tenant()})
 		switch {
 		case errors.Is(err, client.ErrNotFound): // deleted meanwhile
 		case err != nil:
@@ -118,7 +94,7 @@ func (s *step) decide(ctx context.Context, api *client.Client) error {
 	}
 	if !s.current.GetRedacted() {
 		s.changes = manifest.Compare(specOf(s.current), s.planned)
-	} else if s.changes, err = s.compareRedacted(ctx, api, specOf(s.current), planned.GetOutcome()); err != nil {
+	} else if s.changes, err = s.compareRedacted(api, specOf(s.current), planned.GetOutcome()); err != nil {
 		return err
 	}
 	s.chooseAction(planned.GetJob())
@@ -277,9 +253,7 @@ func withProtectedFields(spec, from *carillonv1.JobSpec) *carillonv1.JobSpec {
 
 // compareRedacted returns the changes to a stored job whose protected fields are hidden. Only the server can compare those.
 // outcome is its verdict on the whole planned job.
-func (s *step) compareRedacted(
-	ctx context.Context, api *client.Client, current *carillonv1.JobSpec, outcome carillonv1.PutOutcome,
-) ([]manifest.Change, error) {
+func (s *step) compareRedacted(api *caller, current *carillonv1.JobSpec, outcome carillonv1.PutOutcome) ([]manifest.Change, error) {
 	visible := withProtectedFields(current, s.planned)
 	changes := manifest.Compare(visible, s.planned)
 	change := manifest.Change{Field: protectedFields, Old: cell.Hidden}
@@ -288,7 +262,7 @@ func (s *step) compareRedacted(
 	}
 	if len(changes) > 0 {
 		// Ask whether the file's protected fields alone would change the job.
-		res, err := api.PutJob(ctx, &carillonv1.PutJobRequest{Id: s.id(), Job: visible, ValidateOnly: true})
+		res, err := api.putJob(&carillonv1.PutJobRequest{Id: s.id(), Job: visible, ValidateOnly: true})
 		switch outcome = res.GetOutcome(); {
 		case errors.Is(err, client.ErrInvalid), errors.Is(err, client.ErrFailedPrecondition):
 			change.Field = "possibly " + change.Field // the stored definition would no longer be accepted

@@ -1,6 +1,7 @@
 package jobfiles
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,9 +17,6 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// ApplyBlock is the number of steps that are executed before their results are printed.
-const ApplyBlock = 512
-
 // executePlan runs all creations and updates and then, if none of them failed, the deletions. It continues after a job is
 // rejected, but stops if the server is unreachable.
 func executePlan(ctx context.Context, c *cmd.Call, plan *plan) error {
@@ -32,7 +30,7 @@ func executePlan(ctx context.Context, c *cmd.Call, plan *plan) error {
 		}
 		block := left[:n]
 		left = left[n:]
-		stopped = each(ctx, block, bar, func(ctx context.Context, s *step) error { return s.take(ctx, c.Client) })
+		stopped = plan.execute(ctx, c.Client, block, bar)
 		for _, s := range block {
 			if err := printStep(c, s); err != nil {
 				return err
@@ -58,35 +56,44 @@ func applyBar(c *cmd.Call, steps int) output.Progress {
 	return c.Print.Bar(int64(steps), "applying")
 }
 
-// blockOf returns the number of leading steps to execute together. Deletions never share a block with other actions.
+// blockOf returns the number of leading steps to execute before their results are printed.
+// Deletions never share a block with other actions.
 func blockOf(steps []*step) int {
 	n := 0
-	for n < min(len(steps), ApplyBlock) && (steps[n].action == actionDelete) == (steps[0].action == actionDelete) {
+	for n < min(len(steps), BlockSize) && (steps[n].action == actionDelete) == (steps[0].action == actionDelete) {
 		n++
 	}
 	return n
 }
 
+// execute takes some of the plan's steps. It returns an error only if the whole apply should stop.
+func (p *plan) execute(ctx context.Context, api *client.Client, steps []*step, bar output.Progress) error {
+	stopped := p.createSequences(ctx, api, steps)
+	if stopped != nil { // the jobs that were created still need the details of their pauses
+		steps = slices.DeleteFunc(slices.Clone(steps), func(s *step) bool { return !s.done })
+		bar.Clear()
+		bar = output.Progress{}
+	}
+	return cmp.Or(stopped, inRounds(ctx, api, steps, bar, func(api *caller, s *step) error { return s.take(ctx, api) }))
+}
+
 // take executes the step and records its result. It returns an error only if the whole apply should stop.
-func (s *step) take(ctx context.Context, api *client.Client) error {
+func (s *step) take(ctx context.Context, api *caller) error {
 	var err error
 	switch s.action {
 	case actionCreate:
-		if s.job.Spec.GetSequenceKey() != "" {
-			return s.createInSequence(ctx, api)
+		if s.job.Spec.GetSequenceKey() == "" {
+			_, err = api.putJob(&carillonv1.PutJobRequest{Id: s.id(), Job: s.job.Spec, MustNotExist: true})
+		} else if !s.done { // createSequences has not created it
+			return nil
 		}
-		_, err = api.PutJob(ctx, &carillonv1.PutJobRequest{Id: s.id(), Job: s.job.Spec, MustNotExist: true})
 		if err == nil {
-			err = describePause(ctx, api, s.job.Pause, s.tenant(), s.id())
+			err = describePause(api, s.job.Pause, s.tenant(), s.id())
 		}
 	case actionUpdate:
-		_, err = api.PutJob(ctx, &carillonv1.PutJobRequest{
-			Id: s.id(), Job: s.job.Spec, ExpectedVersion: s.current.GetVersion(),
-		})
+		_, err = api.putJob(&carillonv1.PutJobRequest{Id: s.id(), Job: s.job.Spec, ExpectedVersion: s.current.GetVersion()})
 	case actionDelete:
-		_, err = api.DeleteJob(ctx, &carillonv1.DeleteJobRequest{
-			Id: s.id(), Tenant: s.tenant(), ExpectedVersion: s.current.GetVersion(),
-		})
+		err = api.deleteJob(&carillonv1.DeleteJobRequest{Id: s.id(), Tenant: s.tenant(), ExpectedVersion: s.current.GetVersion()})
 		if errors.Is(err, client.ErrNotFound) {
 			err = nil // another client has deleted it
 		}
@@ -96,14 +103,12 @@ func (s *step) take(ctx context.Context, api *client.Client) error {
 
 // record stores the result of the step's request. It returns an error only if the whole apply should stop.
 func (s *step) record(ctx context.Context, err error) error {
-	if err == nil {
-		s.done = true
+	if s.done, s.err = err == nil, err; s.done {
 		return nil
 	}
-	s.err = err
-	if ctx.Err() != nil {
+	if ctx.Err() != nil || errors.Is(err, errUnconfirmed) {
 		s.err = errUnconfirmed
-		return ctx.Err()
+		return cmp.Or(ctx.Err(), err)
 	}
 	if errors.Is(err, client.ErrVersionConflict) || s.action == actionUpdate && errors.Is(err, client.ErrNotFound) {
 		s.err = &raceError{read: s.current.GetVersion(), err: err}
@@ -114,8 +119,6 @@ func (s *step) record(ctx context.Context, err error) error {
 	}
 	return fmt.Errorf("%s job %s: %w", s.action, s.id(), err)
 }
-
-var errUnconfirmed = errors.New("may or may not have been changed, because the apply stopped during its request")
 
 // raceError reports that another client changed a job between planning and execution.
 type raceError struct {

@@ -51,7 +51,7 @@ func onlyMoves(changes []manifest.Change) bool {
 // Apply makes the changes. It tries all of them unless the server is unreachable, and returns the first failure. The counts are of the
 // changes that succeeded, even then.
 func (c *Changes) Apply(ctx context.Context) (created, updated int, err error) {
-	err = each(ctx, c.plan.steps, output.Progress{}, func(ctx context.Context, s *step) error { return s.take(ctx, c.api) })
+	err = c.plan.execute(ctx, c.api, c.plan.steps, output.Progress{})
 	for _, s := range c.plan.steps {
 		switch {
 		case s.err != nil && err == nil:

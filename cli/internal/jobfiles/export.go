@@ -1,10 +1,9 @@
 package jobfiles
 
 import (
+	"cmp"
 	"context"
 	"errors"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
@@ -14,11 +13,8 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// Limits on what an export keeps in memory.
-const (
-	ExportBlock   = 2 * applyInFlight // jobs with their payloads
-	exportSortRun = 200_000           // ids
-)
+// exportSortRun limits the ids that an export keeps in memory.
+const exportSortRun = 200_000
 
 // ExportCommand declares the export command.
 func ExportCommand() *cmd.Command {
@@ -89,7 +85,7 @@ func exportAll(ctx context.Context, c *cmd.Call, w *manifest.Writer) error {
 		return w.Write(out)
 	}
 	err := eachToExport(ctx, c, func(id string) error {
-		if block = append(block, id); len(block) < ExportBlock {
+		if block = append(block, id); len(block) < BlockSize {
 			return nil
 		}
 		full := block
@@ -141,33 +137,24 @@ func eachToExport(ctx context.Context, c *cmd.Call, do func(id string) error) (e
 	return ids.each(func(key string) error { return do(idInExportKey(key)) })
 }
 
-// export fetches and writes the given jobs. Each needs its own request because listings omit payloads. A job that was deleted
-// after it was listed is skipped.
+// export fetches and writes the given jobs, because listings omit payloads. A job that was deleted after it was listed is skipped.
 func export(ctx context.Context, c *cmd.Call, write func(*carillonv1.Job) error, ids []string) error {
-	jobs := make([]*carillonv1.Job, len(ids))
-	calls, ctx := errgroup.WithContext(ctx)
-	calls.SetLimit(applyInFlight)
+	calls := make([]*carillonv1.BatchCall, len(ids))
 	for i, id := range ids {
-		calls.Go(func() (err error) {
-			jobs[i], err = c.Client.GetJob(ctx, &carillonv1.GetJobRequest{Id: id, Tenant: c.Tenant})
-			if errors.Is(err, client.ErrNotFound) && c.NArg() == 0 {
-				return nil
-			}
-			if jobs[i].GetRedacted() {
-				return exit.Redacted("job", id)
-			}
-			return err
-		})
+		calls[i] = &carillonv1.BatchCall{Request: &carillonv1.BatchCall_GetJob{GetJob: &carillonv1.GetJobRequest{Id: id, Tenant: c.Tenant}}}
 	}
-	if err := calls.Wait(); err != nil {
-		return err
-	}
-	for _, job := range jobs {
-		if job == nil {
-			continue
-		}
-		if err := write(job); err != nil {
-			return err
+	for result, err := range c.Client.BatchCalls(ctx, calls) {
+		job := result.Response.GetGetJob().GetJob()
+		switch {
+		case errors.Is(result.Err, client.ErrNotFound) && c.NArg() == 0:
+		case err != nil || result.Err != nil:
+			return cmp.Or(err, result.Err)
+		case job.GetRedacted():
+			return exit.Redacted("job", job.GetId())
+		default:
+			if err := write(job); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

@@ -169,17 +169,36 @@ func (im *importer) accept(line importLine, existed bool) {
 	}
 }
 
+// followUp completes the pauses of a batch's new jobs, and accepts the jobs that conflict only with their own stored definition. It
+// updates their results.
+func (im *importer) followUp(ctx context.Context, batch []importLine, results []client.CreateResult) error {
+	var open []int
+	for i, result := range results {
+		if result.Err == nil && batch[i].pause != nil || errors.Is(result.Err, client.ErrAlreadyExists) && im.isJobFile {
+			open = append(open, i)
+		}
+	}
+	return inRounds(ctx, im.call.Client, open, output.Progress{}, func(api *caller, i int) error {
+		if result := &results[i]; result.Err == nil {
+			result.Err = describePause(api, batch[i].pause, result.Receipt.Tenant, result.Receipt.ID)
+		} else if isStored(api, batch[i].item.GetJob()) {
+			result.Err, result.Existed = nil, true
+		}
+		return api.block.failure
+	})
+}
+
 // isStored reports whether a job already has the given definition. An export spells out what the server has filled in, such as
 // an interval's anchor, so importing it again is a different request for the same job.
-func (im *importer) isStored(ctx context.Context, job *carillonv1.JobSpec) bool {
+func isStored(api *caller, job *carillonv1.JobSpec) bool {
 	if job.GetId() == "" {
 		return false
 	}
 	if job.GetSequenceKey() != "" {
 		s := &step{job: manifest.Job{Spec: job}}
-		return s.planInSequence(ctx, im.call.Client) == nil && s.action == actionUnchanged
+		return s.planInSequence(api) == nil && s.action == actionUnchanged
 	}
-	res, err := im.call.Client.PutJob(ctx, &carillonv1.PutJobRequest{Id: job.GetId(), Job: job, ValidateOnly: true})
+	res, err := api.putJob(&carillonv1.PutJobRequest{Id: job.GetId(), Job: job, ValidateOnly: true})
 	return err == nil && res.GetOutcome() == carillonv1.PutOutcome_PUT_OUTCOME_UNCHANGED
 }
 
@@ -243,19 +262,17 @@ func (im *importer) sendOnce(
 		req.Items[i] = line.item
 	}
 	results, err := im.call.Client.BatchCreateJobs(ctx, req)
+	if err == nil {
+		err = im.followUp(ctx, batch, results)
+	}
 	if err != nil {
 		return batch, 0, err
 	}
 	for i, result := range results {
 		var failed *client.Error
-		if result.Err == nil {
-			result.Err = describePause(ctx, im.call.Client, batch[i].pause, result.Receipt.Tenant, result.Receipt.ID)
-		}
 		switch {
 		case result.Err == nil:
 			im.accept(batch[i], result.Existed)
-		case errors.Is(result.Err, client.ErrAlreadyExists) && im.isJobFile && im.isStored(ctx, batch[i].item.GetJob()):
-			im.accept(batch[i], true)
 		case errors.Is(result.Err, client.ErrEarlierItemFailed) && i > 0:
 			left = append(left, batch[i]) // the next round sends it after that item, or rejects it
 		case isTemporary(result.Err):

@@ -3,14 +3,16 @@ package jobfiles
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// A paused job is created with start_paused, so that it cannot start. The reason and the end of its pause follow in a second request.
+// A paused job is created with start_paused, so that it cannot start. The reason and the end of its pause follow in a second call.
 
 // PauseOf returns the details of a job's pause, without the job's name.
 func PauseOf(job *carillonv1.Job) *carillonv1.PauseJobRequest {
@@ -20,25 +22,38 @@ func PauseOf(job *carillonv1.Job) *carillonv1.PauseJobRequest {
 }
 
 // describePause completes the pause of a job that was created from a file, unless the job has been changed since. details may be nil.
-func describePause(ctx context.Context, api *client.Client, details *carillonv1.PauseJobRequest, tenant, id string) error {
+func describePause(api *caller, details *carillonv1.PauseJobRequest, tenant, id string) error {
 	if details == nil {
 		return nil
 	}
 	pause := proto.CloneOf(details)
 	pause.Tenant, pause.Id, pause.ExpectedVersion = tenant, id, 1
-	return CompletePause(ctx, api, pause)
+	return completePause(api, pause)
 }
 
-// CompletePause sends the details of a pause to a job that has started paused. If the pause has reached its end, it resumes the job.
-func CompletePause(ctx context.Context, api *client.Client, pause *carillonv1.PauseJobRequest) error {
-	_, err := api.PauseJob(ctx, pause)
+// CompletePauses sends the details of their pauses to jobs that have started paused. It calls done for each that succeeds.
+func CompletePauses(
+	ctx context.Context, api *client.Client, pauses []*carillonv1.PauseJobRequest, done func(*carillonv1.PauseJobRequest),
+) error {
+	return inRounds(ctx, api, pauses, output.Progress{}, func(api *caller, pause *carillonv1.PauseJobRequest) error {
+		if err := completePause(api, pause); err != nil {
+			return fmt.Errorf("pause job %s: %w", pause.Id, err)
+		}
+		done(pause)
+		return nil
+	})
+}
+
+// completePause sends the details of a pause. If the pause has reached its end, it resumes the job.
+func completePause(api *caller, pause *carillonv1.PauseJobRequest) error {
+	err := api.pauseJob(pause)
 	if errors.Is(err, client.ErrInvalid) && pause.Until != nil {
-		clock, clockErr := api.GetClock(ctx, &carillonv1.GetClockRequest{})
+		clock, clockErr := api.block.clock()
 		if clockErr != nil {
 			return clockErr
 		}
 		if !clock.GetTime().AsTime().Before(pause.Until.AsTime()) {
-			_, err = api.ResumeJob(ctx, &carillonv1.ResumeJobRequest{
+			err = api.resumeJob(&carillonv1.ResumeJobRequest{
 				Id: pause.Id, Tenant: pause.Tenant, ExpectedVersion: pause.ExpectedVersion, ResumeRule: pause.ResumeRule,
 			})
 		}

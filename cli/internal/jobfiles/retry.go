@@ -58,22 +58,22 @@ func changesOnlyOwnRetry(current *carillonv1.Job, planned *carillonv1.PutJobResp
 		len(manifest.Compare(SpecIn(current), SpecIn(planned.GetJob()))) == 0
 }
 
-// queuePolicies caches which queues have a retry policy.
-type queuePolicies map[string]bool
+// queuePolicies knows which queues have a retry policy. It lists them when that first matters.
+type queuePolicies struct{ has map[string]bool }
 
 // specOf returns the definition of a job for an export.
-func (known queuePolicies) specOf(ctx context.Context, api *client.Client, job *carillonv1.Job) (*carillonv1.JobSpec, error) {
-	hasPolicy, ok := known[job.GetQueue()]
-	if !ok && job.GetOwnRetry() != nil {
-		// The queue may have no settings, or the caller may not read them. The job's own values decide then.
-		queue, err := api.GetQueue(ctx, &carillonv1.GetQueueRequest{Name: job.GetQueue()})
-		if err != nil && !errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrPermissionDenied) {
-			return nil, fmt.Errorf("read the retry policy of queue %s: %w", job.GetQueue(), err)
+func (q *queuePolicies) specOf(ctx context.Context, api *client.Client, job *carillonv1.Job) (*carillonv1.JobSpec, error) {
+	if q.has == nil && job.GetOwnRetry() != nil {
+		q.has = map[string]bool{}
+		// A queue may have no settings, or the caller may not read them. The job's own values decide then.
+		for queue, err := range api.ListQueues(ctx, &carillonv1.ListQueuesRequest{PageSize: 1000}) {
+			if err != nil && !errors.Is(err, client.ErrPermissionDenied) {
+				return nil, fmt.Errorf("read the retry policies of the queues: %w", err)
+			}
+			q.has[queue.GetName()] = queue.GetRetry() != nil
 		}
-		hasPolicy = queue.GetRetry() != nil
-		known[job.GetQueue()] = hasPolicy
 	}
-	if hasPolicy || inheritsRetry(job) {
+	if q.has[job.GetQueue()] || inheritsRetry(job) {
 		return ownSpecIn(job), nil
 	}
 	return SpecIn(job), nil

@@ -1255,6 +1255,179 @@ func (x *PutJobResponse) GetWarnings() []*Warning {
 	return nil
 }
 
+// SyncSchedulesRequest declares a set of recurring jobs, or a part of one, in at most 32 MiB.
+type SyncSchedulesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the set within its tenant, at most 109 characters. Required.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The tenant of all the jobs. Default: "default".
+	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// The version of the declaration, from 1 to 2^53-1. It must grow with each deploy.
+	Version uint64 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	// Up to 10,000 jobs, each with an id and an interval or cron schedule.
+	Jobs []*JobSpec `protobuf:"bytes,4,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	// Dry run: validate the jobs and change nothing.
+	ValidateOnly bool `protobuf:"varint,5,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	// The set has further jobs, so delete none.
+	Partial bool `protobuf:"varint,6,opt,name=partial,proto3" json:"partial,omitempty"`
+	// The ids of the jobs that partial requests have declared, at most 100,000. They are not deleted.
+	OtherIds []string `protobuf:"bytes,7,rep,name=other_ids,json=otherIds,proto3" json:"other_ids,omitempty"`
+	// The resume_token of the previous response. The other fields must not change.
+	ResumeToken   string `protobuf:"bytes,8,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncSchedulesRequest) Reset() {
+	*x = SyncSchedulesRequest{}
+	mi := &file_carillon_v1_job_service_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncSchedulesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncSchedulesRequest) ProtoMessage() {}
+
+func (x *SyncSchedulesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_job_service_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncSchedulesRequest.ProtoReflect.Descriptor instead.
+func (*SyncSchedulesRequest) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *SyncSchedulesRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SyncSchedulesRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *SyncSchedulesRequest) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *SyncSchedulesRequest) GetJobs() []*JobSpec {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
+func (x *SyncSchedulesRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+func (x *SyncSchedulesRequest) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
+}
+
+func (x *SyncSchedulesRequest) GetOtherIds() []string {
+	if x != nil {
+		return x.OtherIds
+	}
+	return nil
+}
+
+func (x *SyncSchedulesRequest) GetResumeToken() string {
+	if x != nil {
+		return x.ResumeToken
+	}
+	return ""
+}
+
+// SyncSchedulesResponse says whether a declaration was applied.
+type SyncSchedulesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The set's version, if it is higher than the request's. The declaration was then ignored.
+	NewerVersion uint64 `protobuf:"varint,1,opt,name=newer_version,json=newerVersion,proto3" json:"newer_version,omitempty"`
+	// Set if the search for the jobs to delete has taken several seconds and is not finished. Repeat the request with this token.
+	ResumeToken string `protobuf:"bytes,2,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`
+	// The first warning of each code about the jobs; see Warning.
+	Warnings      []*Warning `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncSchedulesResponse) Reset() {
+	*x = SyncSchedulesResponse{}
+	mi := &file_carillon_v1_job_service_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncSchedulesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncSchedulesResponse) ProtoMessage() {}
+
+func (x *SyncSchedulesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_job_service_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncSchedulesResponse.ProtoReflect.Descriptor instead.
+func (*SyncSchedulesResponse) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *SyncSchedulesResponse) GetNewerVersion() uint64 {
+	if x != nil {
+		return x.NewerVersion
+	}
+	return 0
+}
+
+func (x *SyncSchedulesResponse) GetResumeToken() string {
+	if x != nil {
+		return x.ResumeToken
+	}
+	return ""
+}
+
+func (x *SyncSchedulesResponse) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 // PauseJobRequest pauses a job.
 type PauseJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1283,7 +1456,7 @@ type PauseJobRequest struct {
 
 func (x *PauseJobRequest) Reset() {
 	*x = PauseJobRequest{}
-	mi := &file_carillon_v1_job_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1295,7 +1468,7 @@ func (x *PauseJobRequest) String() string {
 func (*PauseJobRequest) ProtoMessage() {}
 
 func (x *PauseJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1308,7 +1481,7 @@ func (x *PauseJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseJobRequest.ProtoReflect.Descriptor instead.
 func (*PauseJobRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{13}
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PauseJobRequest) GetId() string {
@@ -1378,7 +1551,7 @@ type PauseJobResponse struct {
 
 func (x *PauseJobResponse) Reset() {
 	*x = PauseJobResponse{}
-	mi := &file_carillon_v1_job_service_proto_msgTypes[14]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1390,7 +1563,7 @@ func (x *PauseJobResponse) String() string {
 func (*PauseJobResponse) ProtoMessage() {}
 
 func (x *PauseJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_service_proto_msgTypes[14]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1403,7 +1576,7 @@ func (x *PauseJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseJobResponse.ProtoReflect.Descriptor instead.
 func (*PauseJobResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{14}
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PauseJobResponse) GetJob() *Job {
@@ -1434,7 +1607,7 @@ type ResumeJobRequest struct {
 
 func (x *ResumeJobRequest) Reset() {
 	*x = ResumeJobRequest{}
-	mi := &file_carillon_v1_job_service_proto_msgTypes[15]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1446,7 +1619,7 @@ func (x *ResumeJobRequest) String() string {
 func (*ResumeJobRequest) ProtoMessage() {}
 
 func (x *ResumeJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_service_proto_msgTypes[15]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1459,7 +1632,7 @@ func (x *ResumeJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeJobRequest.ProtoReflect.Descriptor instead.
 func (*ResumeJobRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{15}
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ResumeJobRequest) GetId() string {
@@ -1508,7 +1681,7 @@ type ResumeJobResponse struct {
 
 func (x *ResumeJobResponse) Reset() {
 	*x = ResumeJobResponse{}
-	mi := &file_carillon_v1_job_service_proto_msgTypes[16]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1520,7 +1693,7 @@ func (x *ResumeJobResponse) String() string {
 func (*ResumeJobResponse) ProtoMessage() {}
 
 func (x *ResumeJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_service_proto_msgTypes[16]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1533,7 +1706,7 @@ func (x *ResumeJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeJobResponse.ProtoReflect.Descriptor instead.
 func (*ResumeJobResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{16}
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ResumeJobResponse) GetJob() *Job {
@@ -1563,7 +1736,7 @@ type PreviewResumeRequest struct {
 
 func (x *PreviewResumeRequest) Reset() {
 	*x = PreviewResumeRequest{}
-	mi := &file_carillon_v1_job_service_proto_msgTypes[17]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1575,7 +1748,7 @@ func (x *PreviewResumeRequest) String() string {
 func (*PreviewResumeRequest) ProtoMessage() {}
 
 func (x *PreviewResumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_service_proto_msgTypes[17]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1588,7 +1761,7 @@ func (x *PreviewResumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewResumeRequest.ProtoReflect.Descriptor instead.
 func (*PreviewResumeRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{17}
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PreviewResumeRequest) GetId() string {
@@ -1649,7 +1822,7 @@ type PreviewResumeResponse struct {
 
 func (x *PreviewResumeResponse) Reset() {
 	*x = PreviewResumeResponse{}
-	mi := &file_carillon_v1_job_service_proto_msgTypes[18]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1661,7 +1834,7 @@ func (x *PreviewResumeResponse) String() string {
 func (*PreviewResumeResponse) ProtoMessage() {}
 
 func (x *PreviewResumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_service_proto_msgTypes[18]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1674,7 +1847,7 @@ func (x *PreviewResumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewResumeResponse.ProtoReflect.Descriptor instead.
 func (*PreviewResumeResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{18}
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PreviewResumeResponse) GetFired() uint64 {
@@ -1725,7 +1898,7 @@ type SkippedCount struct {
 
 func (x *SkippedCount) Reset() {
 	*x = SkippedCount{}
-	mi := &file_carillon_v1_job_service_proto_msgTypes[19]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1737,7 +1910,7 @@ func (x *SkippedCount) String() string {
 func (*SkippedCount) ProtoMessage() {}
 
 func (x *SkippedCount) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_service_proto_msgTypes[19]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1750,7 +1923,7 @@ func (x *SkippedCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SkippedCount.ProtoReflect.Descriptor instead.
 func (*SkippedCount) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{19}
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SkippedCount) GetWhy() string {
@@ -1788,7 +1961,7 @@ type DeleteJobRequest struct {
 
 func (x *DeleteJobRequest) Reset() {
 	*x = DeleteJobRequest{}
-	mi := &file_carillon_v1_job_service_proto_msgTypes[20]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1800,7 +1973,7 @@ func (x *DeleteJobRequest) String() string {
 func (*DeleteJobRequest) ProtoMessage() {}
 
 func (x *DeleteJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_service_proto_msgTypes[20]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1813,7 +1986,7 @@ func (x *DeleteJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJobRequest.ProtoReflect.Descriptor instead.
 func (*DeleteJobRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{20}
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DeleteJobRequest) GetId() string {
@@ -1862,7 +2035,7 @@ type DeleteJobResponse struct {
 
 func (x *DeleteJobResponse) Reset() {
 	*x = DeleteJobResponse{}
-	mi := &file_carillon_v1_job_service_proto_msgTypes[21]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1874,7 +2047,7 @@ func (x *DeleteJobResponse) String() string {
 func (*DeleteJobResponse) ProtoMessage() {}
 
 func (x *DeleteJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_service_proto_msgTypes[21]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1887,7 +2060,7 @@ func (x *DeleteJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJobResponse.ProtoReflect.Descriptor instead.
 func (*DeleteJobResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{21}
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DeleteJobResponse) GetJob() *Job {
@@ -1913,7 +2086,7 @@ type TriggerJobRequest struct {
 
 func (x *TriggerJobRequest) Reset() {
 	*x = TriggerJobRequest{}
-	mi := &file_carillon_v1_job_service_proto_msgTypes[22]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1925,7 +2098,7 @@ func (x *TriggerJobRequest) String() string {
 func (*TriggerJobRequest) ProtoMessage() {}
 
 func (x *TriggerJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_service_proto_msgTypes[22]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1938,7 +2111,7 @@ func (x *TriggerJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerJobRequest.ProtoReflect.Descriptor instead.
 func (*TriggerJobRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{22}
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TriggerJobRequest) GetId() string {
@@ -1975,7 +2148,7 @@ type TriggerJobResponse struct {
 
 func (x *TriggerJobResponse) Reset() {
 	*x = TriggerJobResponse{}
-	mi := &file_carillon_v1_job_service_proto_msgTypes[23]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1987,7 +2160,7 @@ func (x *TriggerJobResponse) String() string {
 func (*TriggerJobResponse) ProtoMessage() {}
 
 func (x *TriggerJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_service_proto_msgTypes[23]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2000,7 +2173,7 @@ func (x *TriggerJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerJobResponse.ProtoReflect.Descriptor instead.
 func (*TriggerJobResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{23}
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TriggerJobResponse) GetExecutionId() string {
@@ -2044,7 +2217,7 @@ type GetJobHistoryRequest struct {
 
 func (x *GetJobHistoryRequest) Reset() {
 	*x = GetJobHistoryRequest{}
-	mi := &file_carillon_v1_job_service_proto_msgTypes[24]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2056,7 +2229,7 @@ func (x *GetJobHistoryRequest) String() string {
 func (*GetJobHistoryRequest) ProtoMessage() {}
 
 func (x *GetJobHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_service_proto_msgTypes[24]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2069,7 +2242,7 @@ func (x *GetJobHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetJobHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{24}
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *GetJobHistoryRequest) GetId() string {
@@ -2145,7 +2318,7 @@ type GetJobHistoryResponse struct {
 
 func (x *GetJobHistoryResponse) Reset() {
 	*x = GetJobHistoryResponse{}
-	mi := &file_carillon_v1_job_service_proto_msgTypes[25]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2157,7 +2330,7 @@ func (x *GetJobHistoryResponse) String() string {
 func (*GetJobHistoryResponse) ProtoMessage() {}
 
 func (x *GetJobHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_service_proto_msgTypes[25]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2170,7 +2343,7 @@ func (x *GetJobHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetJobHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{25}
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *GetJobHistoryResponse) GetExecutions() []*Execution {
@@ -2239,7 +2412,7 @@ type ListOccurrencesRequest struct {
 
 func (x *ListOccurrencesRequest) Reset() {
 	*x = ListOccurrencesRequest{}
-	mi := &file_carillon_v1_job_service_proto_msgTypes[26]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2251,7 +2424,7 @@ func (x *ListOccurrencesRequest) String() string {
 func (*ListOccurrencesRequest) ProtoMessage() {}
 
 func (x *ListOccurrencesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_service_proto_msgTypes[26]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2264,7 +2437,7 @@ func (x *ListOccurrencesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOccurrencesRequest.ProtoReflect.Descriptor instead.
 func (*ListOccurrencesRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{26}
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListOccurrencesRequest) GetId() string {
@@ -2370,7 +2543,7 @@ type ListOccurrencesResponse struct {
 
 func (x *ListOccurrencesResponse) Reset() {
 	*x = ListOccurrencesResponse{}
-	mi := &file_carillon_v1_job_service_proto_msgTypes[27]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2382,7 +2555,7 @@ func (x *ListOccurrencesResponse) String() string {
 func (*ListOccurrencesResponse) ProtoMessage() {}
 
 func (x *ListOccurrencesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_service_proto_msgTypes[27]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2395,7 +2568,7 @@ func (x *ListOccurrencesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOccurrencesResponse.ProtoReflect.Descriptor instead.
 func (*ListOccurrencesResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{27}
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListOccurrencesResponse) GetOccurrences() []*Occurrence {
@@ -2457,7 +2630,7 @@ type BackfillJobRequest struct {
 
 func (x *BackfillJobRequest) Reset() {
 	*x = BackfillJobRequest{}
-	mi := &file_carillon_v1_job_service_proto_msgTypes[28]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2469,7 +2642,7 @@ func (x *BackfillJobRequest) String() string {
 func (*BackfillJobRequest) ProtoMessage() {}
 
 func (x *BackfillJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_service_proto_msgTypes[28]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2482,7 +2655,7 @@ func (x *BackfillJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackfillJobRequest.ProtoReflect.Descriptor instead.
 func (*BackfillJobRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{28}
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *BackfillJobRequest) GetId() string {
@@ -2567,7 +2740,7 @@ type BackfillJobResponse struct {
 
 func (x *BackfillJobResponse) Reset() {
 	*x = BackfillJobResponse{}
-	mi := &file_carillon_v1_job_service_proto_msgTypes[29]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2579,7 +2752,7 @@ func (x *BackfillJobResponse) String() string {
 func (*BackfillJobResponse) ProtoMessage() {}
 
 func (x *BackfillJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_service_proto_msgTypes[29]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2592,7 +2765,7 @@ func (x *BackfillJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackfillJobResponse.ProtoReflect.Descriptor instead.
 func (*BackfillJobResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{29}
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *BackfillJobResponse) GetTask() *Task {
@@ -2617,7 +2790,7 @@ type CancelBackfillRequest struct {
 
 func (x *CancelBackfillRequest) Reset() {
 	*x = CancelBackfillRequest{}
-	mi := &file_carillon_v1_job_service_proto_msgTypes[30]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2629,7 +2802,7 @@ func (x *CancelBackfillRequest) String() string {
 func (*CancelBackfillRequest) ProtoMessage() {}
 
 func (x *CancelBackfillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_service_proto_msgTypes[30]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2642,7 +2815,7 @@ func (x *CancelBackfillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBackfillRequest.ProtoReflect.Descriptor instead.
 func (*CancelBackfillRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{30}
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CancelBackfillRequest) GetId() string {
@@ -2677,7 +2850,7 @@ type CancelBackfillResponse struct {
 
 func (x *CancelBackfillResponse) Reset() {
 	*x = CancelBackfillResponse{}
-	mi := &file_carillon_v1_job_service_proto_msgTypes[31]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2689,7 +2862,7 @@ func (x *CancelBackfillResponse) String() string {
 func (*CancelBackfillResponse) ProtoMessage() {}
 
 func (x *CancelBackfillResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_service_proto_msgTypes[31]
+	mi := &file_carillon_v1_job_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2702,7 +2875,7 @@ func (x *CancelBackfillResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBackfillResponse.ProtoReflect.Descriptor instead.
 func (*CancelBackfillResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{31}
+	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CancelBackfillResponse) GetTask() *Task {
@@ -2812,6 +2985,19 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\x0ePutJobResponse\x12\"\n" +
 	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\x121\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2\x17.carillon.v1.PutOutcomeR\aoutcome\x120\n" +
+	"\bwarnings\x18\x03 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\x85\x02\n" +
+	"\x14SyncSchedulesRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\x12(\n" +
+	"\x04jobs\x18\x04 \x03(\v2\x14.carillon.v1.JobSpecR\x04jobs\x12#\n" +
+	"\rvalidate_only\x18\x05 \x01(\bR\fvalidateOnly\x12\x18\n" +
+	"\apartial\x18\x06 \x01(\bR\apartial\x12\x1b\n" +
+	"\tother_ids\x18\a \x03(\tR\botherIds\x12!\n" +
+	"\fresume_token\x18\b \x01(\tR\vresumeToken\"\x91\x01\n" +
+	"\x15SyncSchedulesResponse\x12#\n" +
+	"\rnewer_version\x18\x01 \x01(\x04R\fnewerVersion\x12!\n" +
+	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\x120\n" +
 	"\bwarnings\x18\x03 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xab\x02\n" +
 	"\x0fPauseJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
@@ -2934,7 +3120,7 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\x17PUT_OUTCOME_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13PUT_OUTCOME_CREATED\x10\x01\x12\x17\n" +
 	"\x13PUT_OUTCOME_CHANGED\x10\x02\x12\x19\n" +
-	"\x15PUT_OUTCOME_UNCHANGED\x10\x032\xde\x10\n" +
+	"\x15PUT_OUTCOME_UNCHANGED\x10\x032\x8e\x12\n" +
 	"\n" +
 	"JobService\x12\x80\x01\n" +
 	"\tCreateJob\x12\x1d.carillon.v1.CreateJobRequest\x1a\x1e.carillon.v1.CreateJobResponse\"4ڙ*\x1b\b\x03\x10\b0\x01Z\x0fidempotency_keyp\x02x\x01\x82\xd3\xe4\x93\x02\x0f:\x03job\"\b/v1/jobs\x12\xb6\x01\n" +
@@ -2945,7 +3131,8 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\x12\b/v1/jobs\x12\x8a\x01\n" +
 	"\tUpdateJob\x12\x1d.carillon.v1.UpdateJobRequest\x1a\x1e.carillon.v1.UpdateJobResponse\">ڙ*\x1b\b\x03\x10\t0\x01Z\x0fidempotency_keyp\x03x\x01\x82\xd3\xe4\x93\x02\x19:\x03jobb\x03job2\r/v1/jobs/{id}\x12|\n" +
 	"\x06PutJob\x12\x1a.carillon.v1.PutJobRequest\x1a\x1b.carillon.v1.PutJobResponse\"9ڙ*\x1b\b\x03\x10\n" +
-	"0\x01Z\x0fidempotency_keyp\x02x\x01\x82\xd3\xe4\x93\x02\x14:\x03job\x1a\r/v1/jobs/{id}\x12\x8b\x01\n" +
+	"0\x01Z\x0fidempotency_keyp\x02x\x01\x82\xd3\xe4\x93\x02\x14:\x03job\x1a\r/v1/jobs/{id}\x12\xad\x01\n" +
+	"\rSyncSchedules\x12!.carillon.v1.SyncSchedulesRequest\x1a\".carillon.v1.SyncSchedulesResponse\"Uڙ*)\b\x03\x10\x03\x1a\x06tenant*\x13schedule-set/{name}H\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/schedule-sets/{name}/sync\x12\x8b\x01\n" +
 	"\bPauseJob\x12\x1c.carillon.v1.PauseJobRequest\x1a\x1d.carillon.v1.PauseJobResponse\"Bڙ*\x1b\b\x03\x10\v0\x01Z\x0fidempotency_keyp\x01x\x01\x82\xd3\xe4\x93\x02\x1d:\x01*b\x03job\"\x13/v1/jobs/{id}/pause\x12\x8f\x01\n" +
 	"\tResumeJob\x12\x1d.carillon.v1.ResumeJobRequest\x1a\x1e.carillon.v1.ResumeJobResponse\"Cڙ*\x1b\b\x03\x10\v0\x01Z\x0fidempotency_keyp\x01x\x01\x82\xd3\xe4\x93\x02\x1e:\x01*b\x03job\"\x14/v1/jobs/{id}/resume\x12\x8a\x01\n" +
 	"\rPreviewResume\x12!.carillon.v1.PreviewResumeRequest\x1a\".carillon.v1.PreviewResumeResponse\"2ڙ*\n" +
@@ -2973,7 +3160,7 @@ func file_carillon_v1_job_service_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_v1_job_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_carillon_v1_job_service_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_carillon_v1_job_service_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_carillon_v1_job_service_proto_goTypes = []any{
 	(PutOutcome)(0),                 // 0: carillon.v1.PutOutcome
 	(*CreateJobRequest)(nil),        // 1: carillon.v1.CreateJobRequest
@@ -2989,140 +3176,146 @@ var file_carillon_v1_job_service_proto_goTypes = []any{
 	(*UpdateJobResponse)(nil),       // 11: carillon.v1.UpdateJobResponse
 	(*PutJobRequest)(nil),           // 12: carillon.v1.PutJobRequest
 	(*PutJobResponse)(nil),          // 13: carillon.v1.PutJobResponse
-	(*PauseJobRequest)(nil),         // 14: carillon.v1.PauseJobRequest
-	(*PauseJobResponse)(nil),        // 15: carillon.v1.PauseJobResponse
-	(*ResumeJobRequest)(nil),        // 16: carillon.v1.ResumeJobRequest
-	(*ResumeJobResponse)(nil),       // 17: carillon.v1.ResumeJobResponse
-	(*PreviewResumeRequest)(nil),    // 18: carillon.v1.PreviewResumeRequest
-	(*PreviewResumeResponse)(nil),   // 19: carillon.v1.PreviewResumeResponse
-	(*SkippedCount)(nil),            // 20: carillon.v1.SkippedCount
-	(*DeleteJobRequest)(nil),        // 21: carillon.v1.DeleteJobRequest
-	(*DeleteJobResponse)(nil),       // 22: carillon.v1.DeleteJobResponse
-	(*TriggerJobRequest)(nil),       // 23: carillon.v1.TriggerJobRequest
-	(*TriggerJobResponse)(nil),      // 24: carillon.v1.TriggerJobResponse
-	(*GetJobHistoryRequest)(nil),    // 25: carillon.v1.GetJobHistoryRequest
-	(*GetJobHistoryResponse)(nil),   // 26: carillon.v1.GetJobHistoryResponse
-	(*ListOccurrencesRequest)(nil),  // 27: carillon.v1.ListOccurrencesRequest
-	(*ListOccurrencesResponse)(nil), // 28: carillon.v1.ListOccurrencesResponse
-	(*BackfillJobRequest)(nil),      // 29: carillon.v1.BackfillJobRequest
-	(*BackfillJobResponse)(nil),     // 30: carillon.v1.BackfillJobResponse
-	(*CancelBackfillRequest)(nil),   // 31: carillon.v1.CancelBackfillRequest
-	(*CancelBackfillResponse)(nil),  // 32: carillon.v1.CancelBackfillResponse
-	(*JobSpec)(nil),                 // 33: carillon.v1.JobSpec
-	(*timestamppb.Timestamp)(nil),   // 34: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),     // 35: google.protobuf.Duration
-	(PayloadFormat)(0),              // 36: carillon.v1.PayloadFormat
-	(*FireTime)(nil),                // 37: carillon.v1.FireTime
-	(CreateOutcome)(0),              // 38: carillon.v1.CreateOutcome
-	(*Warning)(nil),                 // 39: carillon.v1.Warning
-	(*Execution)(nil),               // 40: carillon.v1.Execution
-	(*ItemError)(nil),               // 41: carillon.v1.ItemError
-	(*JobReceipt)(nil),              // 42: carillon.v1.JobReceipt
-	(*Job)(nil),                     // 43: carillon.v1.Job
-	(JobState)(0),                   // 44: carillon.v1.JobState
-	(*JobPatch)(nil),                // 45: carillon.v1.JobPatch
-	(*fieldmaskpb.FieldMask)(nil),   // 46: google.protobuf.FieldMask
-	(CatchUp)(0),                    // 47: carillon.v1.CatchUp
-	(*ExecutionFilter)(nil),         // 48: carillon.v1.ExecutionFilter
-	(*RangeVerdict)(nil),            // 49: carillon.v1.RangeVerdict
-	(*LateAttempt)(nil),             // 50: carillon.v1.LateAttempt
-	(*Occurrence)(nil),              // 51: carillon.v1.Occurrence
-	(Overlap)(0),                    // 52: carillon.v1.Overlap
-	(*Task)(nil),                    // 53: carillon.v1.Task
+	(*SyncSchedulesRequest)(nil),    // 14: carillon.v1.SyncSchedulesRequest
+	(*SyncSchedulesResponse)(nil),   // 15: carillon.v1.SyncSchedulesResponse
+	(*PauseJobRequest)(nil),         // 16: carillon.v1.PauseJobRequest
+	(*PauseJobResponse)(nil),        // 17: carillon.v1.PauseJobResponse
+	(*ResumeJobRequest)(nil),        // 18: carillon.v1.ResumeJobRequest
+	(*ResumeJobResponse)(nil),       // 19: carillon.v1.ResumeJobResponse
+	(*PreviewResumeRequest)(nil),    // 20: carillon.v1.PreviewResumeRequest
+	(*PreviewResumeResponse)(nil),   // 21: carillon.v1.PreviewResumeResponse
+	(*SkippedCount)(nil),            // 22: carillon.v1.SkippedCount
+	(*DeleteJobRequest)(nil),        // 23: carillon.v1.DeleteJobRequest
+	(*DeleteJobResponse)(nil),       // 24: carillon.v1.DeleteJobResponse
+	(*TriggerJobRequest)(nil),       // 25: carillon.v1.TriggerJobRequest
+	(*TriggerJobResponse)(nil),      // 26: carillon.v1.TriggerJobResponse
+	(*GetJobHistoryRequest)(nil),    // 27: carillon.v1.GetJobHistoryRequest
+	(*GetJobHistoryResponse)(nil),   // 28: carillon.v1.GetJobHistoryResponse
+	(*ListOccurrencesRequest)(nil),  // 29: carillon.v1.ListOccurrencesRequest
+	(*ListOccurrencesResponse)(nil), // 30: carillon.v1.ListOccurrencesResponse
+	(*BackfillJobRequest)(nil),      // 31: carillon.v1.BackfillJobRequest
+	(*BackfillJobResponse)(nil),     // 32: carillon.v1.BackfillJobResponse
+	(*CancelBackfillRequest)(nil),   // 33: carillon.v1.CancelBackfillRequest
+	(*CancelBackfillResponse)(nil),  // 34: carillon.v1.CancelBackfillResponse
+	(*JobSpec)(nil),                 // 35: carillon.v1.JobSpec
+	(*timestamppb.Timestamp)(nil),   // 36: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),     // 37: google.protobuf.Duration
+	(PayloadFormat)(0),              // 38: carillon.v1.PayloadFormat
+	(*FireTime)(nil),                // 39: carillon.v1.FireTime
+	(CreateOutcome)(0),              // 40: carillon.v1.CreateOutcome
+	(*Warning)(nil),                 // 41: carillon.v1.Warning
+	(*Execution)(nil),               // 42: carillon.v1.Execution
+	(*ItemError)(nil),               // 43: carillon.v1.ItemError
+	(*JobReceipt)(nil),              // 44: carillon.v1.JobReceipt
+	(*Job)(nil),                     // 45: carillon.v1.Job
+	(JobState)(0),                   // 46: carillon.v1.JobState
+	(*JobPatch)(nil),                // 47: carillon.v1.JobPatch
+	(*fieldmaskpb.FieldMask)(nil),   // 48: google.protobuf.FieldMask
+	(CatchUp)(0),                    // 49: carillon.v1.CatchUp
+	(*ExecutionFilter)(nil),         // 50: carillon.v1.ExecutionFilter
+	(*RangeVerdict)(nil),            // 51: carillon.v1.RangeVerdict
+	(*LateAttempt)(nil),             // 52: carillon.v1.LateAttempt
+	(*Occurrence)(nil),              // 53: carillon.v1.Occurrence
+	(Overlap)(0),                    // 54: carillon.v1.Overlap
+	(*Task)(nil),                    // 55: carillon.v1.Task
 }
 var file_carillon_v1_job_service_proto_depIdxs = []int32{
-	33, // 0: carillon.v1.CreateJobRequest.job:type_name -> carillon.v1.JobSpec
-	34, // 1: carillon.v1.CreateJobRequest.create_before:type_name -> google.protobuf.Timestamp
-	35, // 2: carillon.v1.CreateJobRequest.wait:type_name -> google.protobuf.Duration
-	36, // 3: carillon.v1.CreateJobRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	34, // 4: carillon.v1.CreateJobResponse.create_time:type_name -> google.protobuf.Timestamp
-	34, // 5: carillon.v1.CreateJobResponse.next_time:type_name -> google.protobuf.Timestamp
-	37, // 6: carillon.v1.CreateJobResponse.next_times:type_name -> carillon.v1.FireTime
-	38, // 7: carillon.v1.CreateJobResponse.outcome:type_name -> carillon.v1.CreateOutcome
-	39, // 8: carillon.v1.CreateJobResponse.warnings:type_name -> carillon.v1.Warning
-	40, // 9: carillon.v1.CreateJobResponse.execution:type_name -> carillon.v1.Execution
-	41, // 10: carillon.v1.CreateJobResponse.wait_error:type_name -> carillon.v1.ItemError
+	35, // 0: carillon.v1.CreateJobRequest.job:type_name -> carillon.v1.JobSpec
+	36, // 1: carillon.v1.CreateJobRequest.create_before:type_name -> google.protobuf.Timestamp
+	37, // 2: carillon.v1.CreateJobRequest.wait:type_name -> google.protobuf.Duration
+	38, // 3: carillon.v1.CreateJobRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	36, // 4: carillon.v1.CreateJobResponse.create_time:type_name -> google.protobuf.Timestamp
+	36, // 5: carillon.v1.CreateJobResponse.next_time:type_name -> google.protobuf.Timestamp
+	39, // 6: carillon.v1.CreateJobResponse.next_times:type_name -> carillon.v1.FireTime
+	40, // 7: carillon.v1.CreateJobResponse.outcome:type_name -> carillon.v1.CreateOutcome
+	41, // 8: carillon.v1.CreateJobResponse.warnings:type_name -> carillon.v1.Warning
+	42, // 9: carillon.v1.CreateJobResponse.execution:type_name -> carillon.v1.Execution
+	43, // 10: carillon.v1.CreateJobResponse.wait_error:type_name -> carillon.v1.ItemError
 	1,  // 11: carillon.v1.BatchCreateJobsRequest.items:type_name -> carillon.v1.CreateJobRequest
 	5,  // 12: carillon.v1.BatchCreateJobsResponse.results:type_name -> carillon.v1.BatchCreateJobsResult
-	42, // 13: carillon.v1.BatchCreateJobsResult.receipt:type_name -> carillon.v1.JobReceipt
-	41, // 14: carillon.v1.BatchCreateJobsResult.error:type_name -> carillon.v1.ItemError
-	39, // 15: carillon.v1.BatchCreateJobsResult.warnings:type_name -> carillon.v1.Warning
-	35, // 16: carillon.v1.GetJobRequest.max_staleness:type_name -> google.protobuf.Duration
-	36, // 17: carillon.v1.GetJobRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	43, // 18: carillon.v1.GetJobResponse.job:type_name -> carillon.v1.Job
-	44, // 19: carillon.v1.ListJobsRequest.state:type_name -> carillon.v1.JobState
-	35, // 20: carillon.v1.ListJobsRequest.max_staleness:type_name -> google.protobuf.Duration
-	43, // 21: carillon.v1.ListJobsResponse.jobs:type_name -> carillon.v1.Job
-	34, // 22: carillon.v1.ListJobsResponse.known_from:type_name -> google.protobuf.Timestamp
-	34, // 23: carillon.v1.ListJobsResponse.searched_to:type_name -> google.protobuf.Timestamp
-	45, // 24: carillon.v1.UpdateJobRequest.job:type_name -> carillon.v1.JobPatch
-	46, // 25: carillon.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
-	43, // 26: carillon.v1.UpdateJobResponse.job:type_name -> carillon.v1.Job
-	33, // 27: carillon.v1.PutJobRequest.job:type_name -> carillon.v1.JobSpec
-	43, // 28: carillon.v1.PutJobResponse.job:type_name -> carillon.v1.Job
+	44, // 13: carillon.v1.BatchCreateJobsResult.receipt:type_name -> carillon.v1.JobReceipt
+	43, // 14: carillon.v1.BatchCreateJobsResult.error:type_name -> carillon.v1.ItemError
+	41, // 15: carillon.v1.BatchCreateJobsResult.warnings:type_name -> carillon.v1.Warning
+	37, // 16: carillon.v1.GetJobRequest.max_staleness:type_name -> google.protobuf.Duration
+	38, // 17: carillon.v1.GetJobRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	45, // 18: carillon.v1.GetJobResponse.job:type_name -> carillon.v1.Job
+	46, // 19: carillon.v1.ListJobsRequest.state:type_name -> carillon.v1.JobState
+	37, // 20: carillon.v1.ListJobsRequest.max_staleness:type_name -> google.protobuf.Duration
+	45, // 21: carillon.v1.ListJobsResponse.jobs:type_name -> carillon.v1.Job
+	36, // 22: carillon.v1.ListJobsResponse.known_from:type_name -> google.protobuf.Timestamp
+	36, // 23: carillon.v1.ListJobsResponse.searched_to:type_name -> google.protobuf.Timestamp
+	47, // 24: carillon.v1.UpdateJobRequest.job:type_name -> carillon.v1.JobPatch
+	48, // 25: carillon.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
+	45, // 26: carillon.v1.UpdateJobResponse.job:type_name -> carillon.v1.Job
+	35, // 27: carillon.v1.PutJobRequest.job:type_name -> carillon.v1.JobSpec
+	45, // 28: carillon.v1.PutJobResponse.job:type_name -> carillon.v1.Job
 	0,  // 29: carillon.v1.PutJobResponse.outcome:type_name -> carillon.v1.PutOutcome
-	39, // 30: carillon.v1.PutJobResponse.warnings:type_name -> carillon.v1.Warning
-	34, // 31: carillon.v1.PauseJobRequest.until:type_name -> google.protobuf.Timestamp
-	47, // 32: carillon.v1.PauseJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
-	43, // 33: carillon.v1.PauseJobResponse.job:type_name -> carillon.v1.Job
-	47, // 34: carillon.v1.ResumeJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
-	43, // 35: carillon.v1.ResumeJobResponse.job:type_name -> carillon.v1.Job
-	47, // 36: carillon.v1.PreviewResumeRequest.resume_rule:type_name -> carillon.v1.CatchUp
-	35, // 37: carillon.v1.PreviewResumeRequest.max_staleness:type_name -> google.protobuf.Duration
-	20, // 38: carillon.v1.PreviewResumeResponse.skipped:type_name -> carillon.v1.SkippedCount
-	43, // 39: carillon.v1.DeleteJobResponse.job:type_name -> carillon.v1.Job
-	39, // 40: carillon.v1.TriggerJobResponse.warnings:type_name -> carillon.v1.Warning
-	35, // 41: carillon.v1.GetJobHistoryRequest.max_staleness:type_name -> google.protobuf.Duration
-	48, // 42: carillon.v1.GetJobHistoryRequest.where:type_name -> carillon.v1.ExecutionFilter
-	40, // 43: carillon.v1.GetJobHistoryResponse.executions:type_name -> carillon.v1.Execution
-	49, // 44: carillon.v1.GetJobHistoryResponse.verdicts:type_name -> carillon.v1.RangeVerdict
-	50, // 45: carillon.v1.GetJobHistoryResponse.late_attempts:type_name -> carillon.v1.LateAttempt
-	34, // 46: carillon.v1.ListOccurrencesRequest.from:type_name -> google.protobuf.Timestamp
-	34, // 47: carillon.v1.ListOccurrencesRequest.to:type_name -> google.protobuf.Timestamp
-	35, // 48: carillon.v1.ListOccurrencesRequest.max_staleness:type_name -> google.protobuf.Duration
-	51, // 49: carillon.v1.ListOccurrencesResponse.occurrences:type_name -> carillon.v1.Occurrence
-	34, // 50: carillon.v1.ListOccurrencesResponse.known_from:type_name -> google.protobuf.Timestamp
-	34, // 51: carillon.v1.ListOccurrencesResponse.known_to:type_name -> google.protobuf.Timestamp
-	34, // 52: carillon.v1.BackfillJobRequest.from:type_name -> google.protobuf.Timestamp
-	34, // 53: carillon.v1.BackfillJobRequest.to:type_name -> google.protobuf.Timestamp
-	52, // 54: carillon.v1.BackfillJobRequest.overlap:type_name -> carillon.v1.Overlap
-	53, // 55: carillon.v1.BackfillJobResponse.task:type_name -> carillon.v1.Task
-	53, // 56: carillon.v1.CancelBackfillResponse.task:type_name -> carillon.v1.Task
-	1,  // 57: carillon.v1.JobService.CreateJob:input_type -> carillon.v1.CreateJobRequest
-	3,  // 58: carillon.v1.JobService.BatchCreateJobs:input_type -> carillon.v1.BatchCreateJobsRequest
-	6,  // 59: carillon.v1.JobService.GetJob:input_type -> carillon.v1.GetJobRequest
-	8,  // 60: carillon.v1.JobService.ListJobs:input_type -> carillon.v1.ListJobsRequest
-	10, // 61: carillon.v1.JobService.UpdateJob:input_type -> carillon.v1.UpdateJobRequest
-	12, // 62: carillon.v1.JobService.PutJob:input_type -> carillon.v1.PutJobRequest
-	14, // 63: carillon.v1.JobService.PauseJob:input_type -> carillon.v1.PauseJobRequest
-	16, // 64: carillon.v1.JobService.ResumeJob:input_type -> carillon.v1.ResumeJobRequest
-	18, // 65: carillon.v1.JobService.PreviewResume:input_type -> carillon.v1.PreviewResumeRequest
-	21, // 66: carillon.v1.JobService.DeleteJob:input_type -> carillon.v1.DeleteJobRequest
-	23, // 67: carillon.v1.JobService.TriggerJob:input_type -> carillon.v1.TriggerJobRequest
-	25, // 68: carillon.v1.JobService.GetJobHistory:input_type -> carillon.v1.GetJobHistoryRequest
-	27, // 69: carillon.v1.JobService.ListOccurrences:input_type -> carillon.v1.ListOccurrencesRequest
-	29, // 70: carillon.v1.JobService.BackfillJob:input_type -> carillon.v1.BackfillJobRequest
-	31, // 71: carillon.v1.JobService.CancelBackfill:input_type -> carillon.v1.CancelBackfillRequest
-	2,  // 72: carillon.v1.JobService.CreateJob:output_type -> carillon.v1.CreateJobResponse
-	4,  // 73: carillon.v1.JobService.BatchCreateJobs:output_type -> carillon.v1.BatchCreateJobsResponse
-	7,  // 74: carillon.v1.JobService.GetJob:output_type -> carillon.v1.GetJobResponse
-	9,  // 75: carillon.v1.JobService.ListJobs:output_type -> carillon.v1.ListJobsResponse
-	11, // 76: carillon.v1.JobService.UpdateJob:output_type -> carillon.v1.UpdateJobResponse
-	13, // 77: carillon.v1.JobService.PutJob:output_type -> carillon.v1.PutJobResponse
-	15, // 78: carillon.v1.JobService.PauseJob:output_type -> carillon.v1.PauseJobResponse
-	17, // 79: carillon.v1.JobService.ResumeJob:output_type -> carillon.v1.ResumeJobResponse
-	19, // 80: carillon.v1.JobService.PreviewResume:output_type -> carillon.v1.PreviewResumeResponse
-	22, // 81: carillon.v1.JobService.DeleteJob:output_type -> carillon.v1.DeleteJobResponse
-	24, // 82: carillon.v1.JobService.TriggerJob:output_type -> carillon.v1.TriggerJobResponse
-	26, // 83: carillon.v1.JobService.GetJobHistory:output_type -> carillon.v1.GetJobHistoryResponse
-	28, // 84: carillon.v1.JobService.ListOccurrences:output_type -> carillon.v1.ListOccurrencesResponse
-	30, // 85: carillon.v1.JobService.BackfillJob:output_type -> carillon.v1.BackfillJobResponse
-	32, // 86: carillon.v1.JobService.CancelBackfill:output_type -> carillon.v1.CancelBackfillResponse
-	72, // [72:87] is the sub-list for method output_type
-	57, // [57:72] is the sub-list for method input_type
-	57, // [57:57] is the sub-list for extension type_name
-	57, // [57:57] is the sub-list for extension extendee
-	0,  // [0:57] is the sub-list for field type_name
+	41, // 30: carillon.v1.PutJobResponse.warnings:type_name -> carillon.v1.Warning
+	35, // 31: carillon.v1.SyncSchedulesRequest.jobs:type_name -> carillon.v1.JobSpec
+	41, // 32: carillon.v1.SyncSchedulesResponse.warnings:type_name -> carillon.v1.Warning
+	36, // 33: carillon.v1.PauseJobRequest.until:type_name -> google.protobuf.Timestamp
+	49, // 34: carillon.v1.PauseJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
+	45, // 35: carillon.v1.PauseJobResponse.job:type_name -> carillon.v1.Job
+	49, // 36: carillon.v1.ResumeJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
+	45, // 37: carillon.v1.ResumeJobResponse.job:type_name -> carillon.v1.Job
+	49, // 38: carillon.v1.PreviewResumeRequest.resume_rule:type_name -> carillon.v1.CatchUp
+	37, // 39: carillon.v1.PreviewResumeRequest.max_staleness:type_name -> google.protobuf.Duration
+	22, // 40: carillon.v1.PreviewResumeResponse.skipped:type_name -> carillon.v1.SkippedCount
+	45, // 41: carillon.v1.DeleteJobResponse.job:type_name -> carillon.v1.Job
+	41, // 42: carillon.v1.TriggerJobResponse.warnings:type_name -> carillon.v1.Warning
+	37, // 43: carillon.v1.GetJobHistoryRequest.max_staleness:type_name -> google.protobuf.Duration
+	50, // 44: carillon.v1.GetJobHistoryRequest.where:type_name -> carillon.v1.ExecutionFilter
+	42, // 45: carillon.v1.GetJobHistoryResponse.executions:type_name -> carillon.v1.Execution
+	51, // 46: carillon.v1.GetJobHistoryResponse.verdicts:type_name -> carillon.v1.RangeVerdict
+	52, // 47: carillon.v1.GetJobHistoryResponse.late_attempts:type_name -> carillon.v1.LateAttempt
+	36, // 48: carillon.v1.ListOccurrencesRequest.from:type_name -> google.protobuf.Timestamp
+	36, // 49: carillon.v1.ListOccurrencesRequest.to:type_name -> google.protobuf.Timestamp
+	37, // 50: carillon.v1.ListOccurrencesRequest.max_staleness:type_name -> google.protobuf.Duration
+	53, // 51: carillon.v1.ListOccurrencesResponse.occurrences:type_name -> carillon.v1.Occurrence
+	36, // 52: carillon.v1.ListOccurrencesResponse.known_from:type_name -> google.protobuf.Timestamp
+	36, // 53: carillon.v1.ListOccurrencesResponse.known_to:type_name -> google.protobuf.Timestamp
+	36, // 54: carillon.v1.BackfillJobRequest.from:type_name -> google.protobuf.Timestamp
+	36, // 55: carillon.v1.BackfillJobRequest.to:type_name -> google.protobuf.Timestamp
+	54, // 56: carillon.v1.BackfillJobRequest.overlap:type_name -> carillon.v1.Overlap
+	55, // 57: carillon.v1.BackfillJobResponse.task:type_name -> carillon.v1.Task
+	55, // 58: carillon.v1.CancelBackfillResponse.task:type_name -> carillon.v1.Task
+	1,  // 59: carillon.v1.JobService.CreateJob:input_type -> carillon.v1.CreateJobRequest
+	3,  // 60: carillon.v1.JobService.BatchCreateJobs:input_type -> carillon.v1.BatchCreateJobsRequest
+	6,  // 61: carillon.v1.JobService.GetJob:input_type -> carillon.v1.GetJobRequest
+	8,  // 62: carillon.v1.JobService.ListJobs:input_type -> carillon.v1.ListJobsRequest
+	10, // 63: carillon.v1.JobService.UpdateJob:input_type -> carillon.v1.UpdateJobRequest
+	12, // 64: carillon.v1.JobService.PutJob:input_type -> carillon.v1.PutJobRequest
+	14, // 65: carillon.v1.JobService.SyncSchedules:input_type -> carillon.v1.SyncSchedulesRequest
+	16, // 66: carillon.v1.JobService.PauseJob:input_type -> carillon.v1.PauseJobRequest
+	18, // 67: carillon.v1.JobService.ResumeJob:input_type -> carillon.v1.ResumeJobRequest
+	20, // 68: carillon.v1.JobService.PreviewResume:input_type -> carillon.v1.PreviewResumeRequest
+	23, // 69: carillon.v1.JobService.DeleteJob:input_type -> carillon.v1.DeleteJobRequest
+	25, // 70: carillon.v1.JobService.TriggerJob:input_type -> carillon.v1.TriggerJobRequest
+	27, // 71: carillon.v1.JobService.GetJobHistory:input_type -> carillon.v1.GetJobHistoryRequest
+	29, // 72: carillon.v1.JobService.ListOccurrences:input_type -> carillon.v1.ListOccurrencesRequest
+	31, // 73: carillon.v1.JobService.BackfillJob:input_type -> carillon.v1.BackfillJobRequest
+	33, // 74: carillon.v1.JobService.CancelBackfill:input_type -> carillon.v1.CancelBackfillRequest
+	2,  // 75: carillon.v1.JobService.CreateJob:output_type -> carillon.v1.CreateJobResponse
+	4,  // 76: carillon.v1.JobService.BatchCreateJobs:output_type -> carillon.v1.BatchCreateJobsResponse
+	7,  // 77: carillon.v1.JobService.GetJob:output_type -> carillon.v1.GetJobResponse
+	9,  // 78: carillon.v1.JobService.ListJobs:output_type -> carillon.v1.ListJobsResponse
+	11, // 79: carillon.v1.JobService.UpdateJob:output_type -> carillon.v1.UpdateJobResponse
+	13, // 80: carillon.v1.JobService.PutJob:output_type -> carillon.v1.PutJobResponse
+	15, // 81: carillon.v1.JobService.SyncSchedules:output_type -> carillon.v1.SyncSchedulesResponse
+	17, // 82: carillon.v1.JobService.PauseJob:output_type -> carillon.v1.PauseJobResponse
+	19, // 83: carillon.v1.JobService.ResumeJob:output_type -> carillon.v1.ResumeJobResponse
+	21, // 84: carillon.v1.JobService.PreviewResume:output_type -> carillon.v1.PreviewResumeResponse
+	24, // 85: carillon.v1.JobService.DeleteJob:output_type -> carillon.v1.DeleteJobResponse
+	26, // 86: carillon.v1.JobService.TriggerJob:output_type -> carillon.v1.TriggerJobResponse
+	28, // 87: carillon.v1.JobService.GetJobHistory:output_type -> carillon.v1.GetJobHistoryResponse
+	30, // 88: carillon.v1.JobService.ListOccurrences:output_type -> carillon.v1.ListOccurrencesResponse
+	32, // 89: carillon.v1.JobService.BackfillJob:output_type -> carillon.v1.BackfillJobResponse
+	34, // 90: carillon.v1.JobService.CancelBackfill:output_type -> carillon.v1.CancelBackfillResponse
+	75, // [75:91] is the sub-list for method output_type
+	59, // [59:75] is the sub-list for method input_type
+	59, // [59:59] is the sub-list for extension type_name
+	59, // [59:59] is the sub-list for extension extendee
+	0,  // [0:59] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_job_service_proto_init() }
@@ -3140,14 +3333,14 @@ func file_carillon_v1_job_service_proto_init() {
 		(*BatchCreateJobsResult_Receipt)(nil),
 		(*BatchCreateJobsResult_Error)(nil),
 	}
-	file_carillon_v1_job_service_proto_msgTypes[28].OneofWrappers = []any{}
+	file_carillon_v1_job_service_proto_msgTypes[30].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_job_service_proto_rawDesc), len(file_carillon_v1_job_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   32,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

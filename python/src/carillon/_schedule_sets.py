@@ -1,122 +1,76 @@
-"""Makes the recurring jobs of a named set match their declaration. client/schedule_set.go explains the protocol, which all SDKs share."""
+"""Declares a named set of recurring jobs, in as few SyncSchedules requests as its size allows."""
 
 from __future__ import annotations
 
-import contextlib
+import json
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 
 from ._connection import Connection
-from ._wire import Message, new_key
+from ._node import TooLarge
+from ._wire import Message
 from .errors import CarillonError
 
 log = logging.getLogger("carillon")
 
-_SET_LABEL = "carillon/schedule-set"
-_VERSION_LABEL = "carillon/schedule-version"
-_MARKER_PREFIX = "carillon.schedules."
-_NEVER_DUE = {"every": {"interval": f"{99 * 365 * 86400}s"}}
-_CONFLICTS = ("aborted", "not_found")
+# The limits of one request, which keep it well within the time of a try.
+_MAX_JOBS = 2500
+_MAX_BYTES = 8 << 20
+_OBJECT_BYTES = 42
+"""The least that a JSON object counts as, so that a request stays below the server's limit of 200,000 objects."""
 
 
-class ScheduleSync:
-    """One call of sync_schedules."""
-
-    def __init__(self, connection: Connection, name: str, specs: Mapping[str, Message], version: int, tenant: str | None) -> None:
-        if not isinstance(name, str) or not name:
-            raise ValueError("a schedule set needs a name")
-        if type(version) is not int or not 1 <= version < 2**53:
-            raise ValueError(f"version must be an integer from 1 to 2**53 - 1, but is {version!r}")
-        self._connection, self._name, self._version, self._tenant = connection, name, version, tenant or "default"
-        self._marker_id = _MARKER_PREFIX + name
-        self._specs = {id: self._labelled(id, spec) for id, spec in specs.items()}
-        self._created: list[Message] = []
-
-    def _labelled(self, id: str, spec: Message) -> Message:
-        if not isinstance(id, str) or id.startswith(_MARKER_PREFIX):
-            raise ValueError(f"the id {id!r} must be a string that does not begin with {_MARKER_PREFIX}")
-        return {**spec, "labels": {**spec.get("labels", {}), _SET_LABEL: self._name, _VERSION_LABEL: str(self._version)}}
-
-    async def run(self) -> bool:
-        for _ in range(len(self._specs) + 10):  # Another instance may be first at every job.
-            marker = await self._get(self._marker_id)
-            if (stored := _set_version(marker)) > self._version:
-                await self._undo()
-                advice = f"to roll back, delete the job {self._marker_id} first"
-                log.warning("schedule set %s is at version %d, so version %d was ignored; %s", self._name, stored, self._version, advice)
-                return False
-            with _ignoring(*_CONFLICTS):
-                await self._write(marker)
-                if await self._prune():
-                    return True
-        raise CarillonError("aborted", f"schedule set {self._name} keeps changing; give different declarations different versions")
-
-    async def _write(self, marker: Message) -> None:
-        current = {id: await self._get(id) for id in self._specs}
-        for id, spec in self._specs.items():
-            if (owner := current[id].get("labels", {}).get(_SET_LABEL, self._name)) != self._name:
-                raise CarillonError("already_exists", f"job {id} belongs to schedule set {owner}; remove it there, or use another id")
-            await self._put(id, spec, current[id], validate_only=True)
-        queue = next(iter(self._specs.values()), marker).get("queue")
-        await self._put(self._marker_id, {"queue": queue, "schedule": _NEVER_DUE, "labels": {_VERSION_LABEL: str(self._version)}}, marker)
-        for id, spec in self._specs.items():
-            job = await self._put(id, spec, current[id])
-            if not current[id]:
-                self._created.append(job)
-
-    async def _prune(self) -> bool:
-        """Returns False if another version has taken over."""
-        obsolete = []
-        token: str | None = ""
-        while token is not None:
-            page = await self._call(
-                "ListJobs", {"label": [f"{_SET_LABEL}={self._name}"], "recurring": True, "pageSize": 1000, "pageToken": token}
-            )
-            obsolete += [job for job in page.get("jobs", []) if job["id"] not in self._specs]
-            token = page.get("nextPageToken") or None
-        if _set_version(await self._get(self._marker_id)) != self._version:
-            return False
-        for job in obsolete:
-            await self._delete(job)
-        return True
-
-    async def _undo(self) -> None:
-        for job in self._created:
-            with _ignoring(*_CONFLICTS):
-                await self._delete(job)
-
-    async def _get(self, id: str) -> Message:
-        with _ignoring("not_found"):
-            return dict((await self._call("GetJob", {"id": id}))["job"])
-        return {}
-
-    async def _put(self, id: str, spec: Message, current: Message, *, validate_only: bool = False) -> Message:
-        condition = {"expectedVersion": current["version"]} if current else {"mustNotExist": True}
-        request = {"id": id, "job": spec, "validateOnly": validate_only, "idempotencyKey": new_key(), **condition}
-        return dict((await self._call("PutJob", request))["job"])
-
-    async def _delete(self, job: Message) -> None:
-        with _ignoring("not_found"):
-            await self._call("DeleteJob", {"id": job["id"], "expectedVersion": job["version"], "idempotencyKey": new_key()})
-
-    async def _call(self, method: str, request: Message) -> Message:
+async def sync_set(connection: Connection, name: str, specs: Mapping[str, Message], version: int, tenant: str | None) -> bool:
+    """Returns False if the set has a higher version."""
+    if not isinstance(name, str) or not name:
+        raise ValueError("a schedule set needs a name")
+    if type(version) is not int or not 1 <= version < 2**53:
+        raise ValueError(f"version must be an integer from 1 to 2**53 - 1, but is {version!r}")
+    for id, spec in specs.items():
+        if not isinstance(id, str) or (spec.get("id") or id) != id:
+            raise ValueError(f"the id {id!r} must be a string, and its job must not have another id")
+    jobs = [{**spec, "id": id} for id, spec in specs.items()]
+    common = {"name": name, "tenant": tenant, "version": str(version)}
+    requests = _requests(jobs, _MAX_BYTES)
+    while requests:
         try:
-            return await self._connection.call(f"JobService/{method}", {**request, "tenant": self._tenant})
+            response = await connection.call("JobService/SyncSchedules", common | requests[0])
         except CarillonError as error:
-            raise CarillonError(
-                error.code, f"schedule {request.get('id', self._name)}: {error.message}", retry_after=error.retry_after
-            ) from error
+            if isinstance(error, TooLarge) and len(refused := requests[0]["jobs"]) > 1:
+                requests = _requests(jobs, sum(map(_size, refused)) // 2)
+                continue
+            raise CarillonError(error.code, f"schedule set {name}: {error.message}", retry_after=error.retry_after) from error
+        if newer := response.get("newerVersion"):
+            advice = f"to roll back, delete the job carillon.schedules.{name} first"
+            log.warning("schedule set %s is at version %s, so version %d was ignored; %s", name, newer, version, advice)
+            return False
+        if token := response.get("resumeToken"):
+            requests[0]["resumeToken"] = token
+        else:
+            del requests[0]
+    return True
 
 
-def _set_version(marker: Message) -> int:
-    text = marker.get("labels", {}).get(_VERSION_LABEL, "")
-    return int(text) if text.isdecimal() else 0
+def _size(job: Message) -> int:
+    text = json.dumps(job)
+    return max(len(text), _OBJECT_BYTES * text.count("{"))
 
 
-@contextlib.contextmanager
-def _ignoring(*codes: str) -> Iterator[None]:
-    try:
-        yield
-    except CarillonError as error:
-        if error.code not in codes:
-            raise
+def _requests(jobs: list[Message], max_bytes: int) -> list[Message]:
+    """Returns the requests that declare a set, in order."""
+    parts: list[list[Message]] = [[]]
+    used = 0
+    for job in jobs:
+        size = _size(job)
+        if parts[-1] and (len(parts[-1]) == _MAX_JOBS or used + size > max_bytes):
+            parts.append([])
+            used = 0
+        parts[-1].append(job)
+        used += size
+    if len(parts) == 1:
+        return [{"jobs": jobs}]
+    return [
+        *({"jobs": part, "partial": True, "validateOnly": True} for part in parts),
+        *({"jobs": part, "partial": True} for part in parts),
+        {"jobs": jobs[:1], "otherIds": [job["id"] for job in jobs[1:]]},
+    ]

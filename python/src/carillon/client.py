@@ -17,7 +17,7 @@ from ._creates import create_many, create_request, own_key_error, with_identity
 from ._journal_views import JournalEntry, Suspension
 from ._merging import Merger
 from ._results import result_of, state_of
-from ._schedule_sets import ScheduleSync
+from ._schedule_sets import sync_set
 from ._settings import ClientOptions, Settings
 from ._wire import Duration, Message, duration, new_key, seconds, to_base64
 from .errors import BatchError, CarillonError, JobFailed, JobNotFinished
@@ -169,7 +169,7 @@ class AsyncClient:
                 specs[id] = recurring_spec(entry[0].spec, entry[1])
             except (TypeError, ValueError) as error:
                 raise type(error)(f"schedule {id}: {error}") from None
-        return await self._carillon_run(lambda connection: ScheduleSync(connection, name, specs, version, tenant).run())
+        return await self._carillon_run(lambda connection: sync_set(connection, name, specs, version, tenant))
 
     async def delete(self, id: str, *, tenant: str | None = None) -> None:
         """Deletes a job, cancels its pending runs and asks workers to stop its running ones."""

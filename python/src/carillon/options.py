@@ -218,6 +218,9 @@ def _camel_case(name: str) -> str:
     return name[0] + name.title().replace("_", "")[1:]
 
 
+_RECURRENCE_HINTS = get_type_hints(Recurrence)
+
+
 def recurring_spec(spec: Message, recurrence: Recurrence) -> Message:
     """Returns spec with a recurring schedule."""
     reject_unknown(recurrence, Recurrence)
@@ -226,9 +229,8 @@ def recurring_spec(spec: Message, recurrence: Recurrence) -> Message:
     if "schedule" in spec:
         raise ValueError("a recurring job cannot have the options delay and at; use start")
     given: dict[str, Any] = dict(recurrence)
-    hints = get_type_hints(Recurrence)
     for name in given.keys() & {"overlap", "catch_up", "gap", "repeat", "dialect"}:
-        given[name] = enum_value(name, given[name], hints[name], "cron_dialect" if name == "dialect" else "")
+        given[name] = enum_value(name, given[name], _RECURRENCE_HINTS[name], "cron_dialect" if name == "dialect" else "")
     for name in given.keys() & {"start", "end", "anchor"}:
         given[name] = timestamp(name, given[name])
     for name in given.keys() & {"cron", "exclude_dates", "exclude_cron"}:

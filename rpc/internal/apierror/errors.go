@@ -204,6 +204,16 @@ func From(err error) (apiErr *connect.Error, known bool) {
 	return connect.NewError(connect.CodeInternal, "internal error"), false
 }
 
+// WithPrefix returns the API's form of err, with text before its message.
+func WithPrefix(text string, err error) error {
+	apiErr, _ := From(err)
+	prefixed := connect.NewError(apiErr.Code(), text+apiErr.Message())
+	for _, detail := range rpcerror.Details(apiErr) {
+		prefixed = WithDetail(prefixed, detail)
+	}
+	return prefixed
+}
+
 // Item converts an error to the result of one batch item.
 func Item(err error) *carillonv1.ItemError {
 	apiErr, _ := From(err)

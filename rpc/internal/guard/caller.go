@@ -39,6 +39,8 @@ type Caller struct {
 	debounced debouncedSteps
 	// denied is set once a denial has been reported, and hasValidLease once a lease token has been accepted.
 	denied, hasValidLease bool
+	// isForServer is set for a nested call with the purpose call.ForServer.
+	isForServer bool
 	// leaseMAC and macInput are reused for all lease tokens of the call.
 	leaseMAC hash.Hash
 	macInput []byte
@@ -52,6 +54,15 @@ type callerKey struct{}
 func (g *Guard) Begin(r *http.Request, c *call.Call) (context.Context, *Caller) {
 	caller := &Caller{call: c, guard: g, request: r}
 	return context.WithValue(call.NewContext(r.Context(), c), callerKey{}, caller), caller
+}
+
+// BeginNested returns the context for c, which the handler of ctx makes with its own caller's identity.
+func BeginNested(ctx context.Context, c *call.Call, purpose call.Purpose) context.Context {
+	outer := CallerOf(ctx)
+	return context.WithValue(call.NewContext(ctx, c), callerKey{}, &Caller{
+		call: c, guard: outer.guard, request: outer.request, Mode: outer.Mode, source: outer.source, Principal: outer.Principal,
+		Effective: outer.Effective, isForServer: purpose == call.ForServer,
+	})
 }
 
 // CallerOf returns the caller that ctx belongs to. A handler that is called directly gets one without restrictions.

@@ -132,23 +132,37 @@ func (c *Caller) requireConfirmed() error {
 
 // admit authorizes a decoded request and charges it to the rate limits.
 func (c *Caller) admit(ctx context.Context, r Rule, req proto.Message) error {
+	calls := c.rateOf(req)
 	if !r.IsReport && !r.IsVersionCheck {
 		if err := c.requireConfirmed(); err != nil {
 			return err
-		}
-		calls := 1
-		if batch, ok := req.(*carillonv1.BatchCreateJobsRequest); ok {
-			calls = min(max(countJobs(batch), 1), limits.MaxBatchItems)
 		}
 		if err := c.guard.limiter.TakeCaller(c.source, calls); err != nil {
 			return err
 		}
 	}
-	if err := c.authorizeAndCharge(ctx, func(s *scope) error { return r.check(s, req) }); err != nil {
+	if err := c.authorizeAndCharge(ctx, calls, func(s *scope) error { return r.check(s, req) }); err != nil {
 		return err
 	}
 	c.debounced = c.scope.debounced
 	return c.openPageToken(req)
+}
+
+// rateOf returns how many calls a request counts as in the rate limits.
+func (c *Caller) rateOf(req proto.Message) int {
+	items := 1
+	switch req := req.(type) {
+	case *carillonv1.BatchCallsRequest: // each of its calls is charged when it is made
+		return 0
+	case *carillonv1.BatchCreateJobsRequest:
+		items = countJobs(req)
+	case *carillonv1.SyncSchedulesRequest:
+		items = len(req.Jobs)
+	}
+	if c.isForServer {
+		return 0
+	}
+	return min(max(items, 1), limits.MaxBatchItems)
 }
 
 // countJobs ignores empty items, with which clients keep the positions in a batch that they had to split.
@@ -166,18 +180,18 @@ func (c *Caller) AdmitItem(ctx context.Context, job *carillonv1.JobSpec) error {
 	if job == nil {
 		return apierror.InvalidField("job", "is required")
 	}
-	return c.authorizeAndCharge(ctx, func(s *scope) error {
+	return c.authorizeAndCharge(ctx, 1, func(s *scope) error {
 		return cmp.Or(s.newJob(job.GetTenant(), job), needDebouncedSteps(s, c.debounced[job]))
 	})
 }
 
 // authorizeAndCharge charges the tenant only after the check, so that nobody can use up another tenant's rate.
-func (c *Caller) authorizeAndCharge(ctx context.Context, check func(*scope) error) error {
+func (c *Caller) authorizeAndCharge(ctx context.Context, calls int, check func(*scope) error) error {
 	if err := c.authorize(ctx, check); err != nil {
 		return err
 	}
-	if tenant := c.scope.tenant; validate.IsName(tenant) {
-		return c.guard.limiter.TakeTenant(tenant, 1)
+	if tenant := c.scope.tenant; calls > 0 && validate.IsName(tenant) {
+		return c.guard.limiter.TakeTenant(tenant, calls)
 	}
 	return nil
 }
@@ -246,7 +260,7 @@ func (c *Caller) release(ctx context.Context, r Rule, req, res proto.Message, is
 	if isAudited {
 		recordReplacements(ctx, c, res)
 	}
-	f := filter{caller: c}
+	f := filter{caller: c, redactPrivileged: c.isForServer}
 	if err := f.response(res); err != nil {
 		return err
 	}

@@ -15,6 +15,8 @@ func needsNoFilter(res proto.Message) bool {
 		*v1.CompleteExecutionResponse, *v1.RequeueDeadLettersResponse, *v1.PurgeDeadLettersResponse, *v1.CancelExecutionsResponse,
 		*v1.DeleteJobsResponse, *v1.PreviewScheduleResponse, *v1.WhoAmIResponse, *v1.GetClockResponse, *v1.SignalExecutionResponse,
 		*v1.SignalJobResponse, *v1.RetryExecutionsResponse:
+	// They come from nested calls, whose responses have been filtered.
+	case *v1.BatchCallsResponse, *v1.SyncSchedulesResponse:
 	// The handler checks the lease that gives access.
 	case *v1.ListItemsResponse, *v1.LoadJournalResponse, *v1.RecordJournalResponse, *v1.AwaitJournalResponse:
 	// The handler checks each item.

@@ -145,6 +145,15 @@ const (
 	MaxDecodedBytes = 128 << 20
 )
 
+const (
+	// MaxBatchCalls limits the calls of a BatchCalls request.
+	MaxBatchCalls = 1_000
+	// MaxSetVersion is the highest version of a schedule set, which every SDK can represent.
+	MaxSetVersion = 1<<53 - 1
+	// MaxOtherIDs limits the other_ids of a SyncSchedules request.
+	MaxOtherIDs = 100_000
+)
+
 // MaxMaskPaths is the most nested paths in an update mask. It is enough to remove and add every label and header.
 const MaxMaskPaths = 300
 

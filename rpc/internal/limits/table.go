@@ -193,6 +193,8 @@ var Table = []Section{
 	}},
 	{"Requests", []Limit{
 		{"batch_items", "a batch's `items`", "1 to 10,000", "", ""},
+		{"batch_calls", "`calls` of BatchCalls", "1 to 1,000", "", ""},
+		{"schedule_set", "SyncSchedules", "a `name` of 109 characters, a `version` of 1 to 2^53-1, 10,000 `jobs`, 100,000 `other_ids`", "", ""},
 		{"batch_bytes", "a request message", "batch calls: 32 MiB; others: their service's `max_request_kib` in the schema or, if it has `carries_payloads`, 1 MiB plus 1.5 times the payload limit", "", "`invalid_argument` over REST or if `Content-Length` was sent, otherwise `resource_exhausted`"},
 		{"dead_letter_ids", "`execution_ids` of a requeue or purge", "1,000", "", ""},
 		{"mask_paths", "nested paths in `update_mask`", "300", "", ""},

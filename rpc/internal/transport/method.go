@@ -30,6 +30,8 @@ type Method struct {
 	procedure string
 	schema    protoreflect.MethodDescriptor
 	facts     *callspec.Call
+	// nested is the handler for [Server.Nested].
+	nested call.Handler
 	// connect serves Connect, gRPC and gRPC-web.
 	connect http.Handler
 	// maxBytes bounds the request's message.
@@ -80,7 +82,7 @@ func (s *Server) mount(m *Method, schema protoreflect.MethodDescriptor) error {
 		}
 		return handle(ctx, req)
 	}
-	m.facts = facts
+	m.facts, m.nested = facts, withPayloadForms(guard.Wrap(rule, WithStaleness(atLevel)))
 	guarded := withRetryKey(facts, withPayloadForms(guard.Wrap(rule, WithStaleness(s.paged(facts, atLevel)))))
 	m.call = traced(s, observed(s, m.procedure, whileConnected(s.cfg.Connected, facts, guarded)))
 	spec := connect.Spec{StreamType: connect.StreamTypeUnary, Schema: schema, Procedure: m.procedure}

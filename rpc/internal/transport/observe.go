@@ -64,9 +64,7 @@ func observed(s *Server, procedure string, handle call.Handler) call.Handler {
 		start := time.Now()
 		defer func() {
 			if p := recover(); p != nil {
-				s.cfg.Logger.Error("handler panicked", slog.String("procedure", procedure), slog.Any("panic", p),
-					slog.String("request_id", call.From(ctx).RequestID), slog.String("stack", string(debug.Stack())))
-				res, err = nil, connect.NewError(connect.CodeInternal, "internal error")
+				res, err = nil, s.panicked(ctx, procedure, p)
 			}
 			err = s.finish(ctx, procedure, start, err)
 		}()
@@ -80,6 +78,18 @@ func observed(s *Server, procedure string, handle call.Handler) call.Handler {
 	}
 }
 
+// panicked logs a handler's panic, and returns the error for its caller.
+func (s *Server) panicked(ctx context.Context, procedure string, value any) error {
+	s.cfg.Logger.Error("handler panicked", slog.String("procedure", procedure), slog.Any("panic", value),
+		slog.String("request_id", call.From(ctx).RequestID), slog.String("stack", string(debug.Stack())))
+	return connect.NewError(connect.CodeInternal, "internal error")
+}
+
+func (s *Server) logInternalError(ctx context.Context, procedure string, err error) {
+	s.cfg.Logger.Error("request failed with an internal error", slog.String("procedure", procedure),
+		slog.String("request_id", call.From(ctx).RequestID), slog.Any("error", err))
+}
+
 // finish maps the error of a call, counts and logs it.
 func (s *Server) finish(ctx context.Context, procedure string, start time.Time, err error) error {
 	took, code := time.Since(start), "ok"
@@ -87,8 +97,7 @@ func (s *Server) finish(ctx context.Context, procedure string, start time.Time, 
 	if err != nil {
 		connectErr, known := apierror.From(err)
 		if !known {
-			s.cfg.Logger.Error("request failed with an internal error", slog.String("procedure", procedure),
-				slog.String("request_id", call.From(ctx).RequestID), slog.Any("error", err))
+			s.logInternalError(ctx, procedure, err)
 		}
 		apiErr, code = connectErr, connectErr.Code().String()
 	}

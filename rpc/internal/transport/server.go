@@ -65,6 +65,7 @@ type Server struct {
 	cfg        Config
 	calls      *connect.Server
 	procedures procedures
+	byRequest  map[protoreflect.FullName]*Method
 	rest       rest
 	// others serves gRPC health and reflection, and the metrics.
 	others *http.ServeMux
@@ -75,13 +76,13 @@ func NewServer(cfg Config, methods []*Method) (*Server, error) {
 	s := &Server{
 		cfg: cfg, calls: connect.NewServer(withErrorHeaders), procedures: procedures{}, rest: rest{log: cfg.Logger}, others: http.NewServeMux(),
 	}
-	byRequest := map[protoreflect.FullName]*Method{}
+	s.byRequest = map[protoreflect.FullName]*Method{}
 	for _, m := range methods {
-		byRequest[proto.MessageName(m.newRequest())] = m
+		s.byRequest[proto.MessageName(m.newRequest())] = m
 	}
 	var services []string
 	for _, schema := range callspec.Methods() {
-		m := byRequest[schema.Input().FullName()]
+		m := s.byRequest[schema.Input().FullName()]
 		if m == nil {
 			return nil, fmt.Errorf("serve %s: it has no handler", schema.FullName())
 		}

@@ -36,6 +36,8 @@ const (
 	JobServiceUpdateJobProcedure = "/carillon.v1.JobService/UpdateJob"
 	// JobServicePutJobProcedure is the procedure name of the JobService's PutJob RPC.
 	JobServicePutJobProcedure = "/carillon.v1.JobService/PutJob"
+	// JobServiceSyncSchedulesProcedure is the procedure name of the JobService's SyncSchedules RPC.
+	JobServiceSyncSchedulesProcedure = "/carillon.v1.JobService/SyncSchedules"
 	// JobServicePauseJobProcedure is the procedure name of the JobService's PauseJob RPC.
 	JobServicePauseJobProcedure = "/carillon.v1.JobService/PauseJob"
 	// JobServiceResumeJobProcedure is the procedure name of the JobService's ResumeJob RPC.
@@ -97,6 +99,13 @@ var (
 			StreamType: connect.StreamTypeUnary,
 			Schema:     v1.File_carillon_v1_job_service_proto.Services().ByName("JobService").Methods().ByName("PutJob"),
 			Procedure:  JobServicePutJobProcedure,
+		}
+	})
+	jobServiceSyncSchedulesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_job_service_proto.Services().ByName("JobService").Methods().ByName("SyncSchedules"),
+			Procedure:  JobServiceSyncSchedulesProcedure,
 		}
 	})
 	jobServicePauseJobSpec = sync.OnceValue(func() connect.Spec {
@@ -206,6 +215,16 @@ type JobServiceClient interface {
 	//
 	// In REST, the request body is the job, and the other fields are query parameters.
 	PutJob(context.Context, *v1.PutJobRequest) (*v1.PutJobResponse, error)
+	// SyncSchedules makes the recurring jobs of a named set match their declaration: it creates or updates the declared jobs, and
+	// deletes the set's other jobs. If a higher version of the set has been synced, it changes nothing. Each read and change of a job
+	// is authorized and audited as a call of GetJob, PutJob, ListJobs or DeleteJob.
+	//
+	// Nothing changes if a job is invalid, or belongs to another set (already_exists). After any other error, even one with a
+	// RetryHint, some jobs may have changed: repeat the request to finish.
+	//
+	// To declare a set in several requests, first send each part with validate_only. Then send each part with partial, and finally
+	// the first job alone, with the ids of all others in other_ids.
+	SyncSchedules(context.Context, *v1.SyncSchedulesRequest) (*v1.SyncSchedulesResponse, error)
 	// PauseJob stops a job from firing and its ready executions from being delivered. Pausing a paused job only replaces
 	// the pause's reason, author, end time and resume policy.
 	//
@@ -306,6 +325,16 @@ type JobServiceHandler interface {
 	//
 	// In REST, the request body is the job, and the other fields are query parameters.
 	PutJob(context.Context, *v1.PutJobRequest) (*v1.PutJobResponse, error)
+	// SyncSchedules makes the recurring jobs of a named set match their declaration: it creates or updates the declared jobs, and
+	// deletes the set's other jobs. If a higher version of the set has been synced, it changes nothing. Each read and change of a job
+	// is authorized and audited as a call of GetJob, PutJob, ListJobs or DeleteJob.
+	//
+	// Nothing changes if a job is invalid, or belongs to another set (already_exists). After any other error, even one with a
+	// RetryHint, some jobs may have changed: repeat the request to finish.
+	//
+	// To declare a set in several requests, first send each part with validate_only. Then send each part with partial, and finally
+	// the first job alone, with the ids of all others in other_ids.
+	SyncSchedules(context.Context, *v1.SyncSchedulesRequest) (*v1.SyncSchedulesResponse, error)
 	// PauseJob stops a job from firing and its ready executions from being delivered. Pausing a paused job only replaces
 	// the pause's reason, author, end time and resume policy.
 	//
@@ -368,6 +397,7 @@ func RegisterJobServiceHandler(server *connect.Server, svc JobServiceHandler) {
 		connect.Method{Spec: jobServiceListJobsSpec(), Handler: adapter.listJobs},
 		connect.Method{Spec: jobServiceUpdateJobSpec(), Handler: adapter.updateJob},
 		connect.Method{Spec: jobServicePutJobSpec(), Handler: adapter.putJob},
+		connect.Method{Spec: jobServiceSyncSchedulesSpec(), Handler: adapter.syncSchedules},
 		connect.Method{Spec: jobServicePauseJobSpec(), Handler: adapter.pauseJob},
 		connect.Method{Spec: jobServiceResumeJobSpec(), Handler: adapter.resumeJob},
 		connect.Method{Spec: jobServicePreviewResumeSpec(), Handler: adapter.previewResume},
@@ -405,6 +435,10 @@ func (UnimplementedJobServiceHandler) UpdateJob(context.Context, *v1.UpdateJobRe
 
 func (UnimplementedJobServiceHandler) PutJob(context.Context, *v1.PutJobRequest) (*v1.PutJobResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JobService.PutJob is not implemented")
+}
+
+func (UnimplementedJobServiceHandler) SyncSchedules(context.Context, *v1.SyncSchedulesRequest) (*v1.SyncSchedulesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JobService.SyncSchedules is not implemented")
 }
 
 func (UnimplementedJobServiceHandler) PauseJob(context.Context, *v1.PauseJobRequest) (*v1.PauseJobResponse, error) {
@@ -490,6 +524,14 @@ func (c *jobServiceClient) UpdateJob(ctx context.Context, req *v1.UpdateJobReque
 func (c *jobServiceClient) PutJob(ctx context.Context, req *v1.PutJobRequest) (*v1.PutJobResponse, error) {
 	var res v1.PutJobResponse
 	if err := c.client.CallUnary(ctx, jobServicePutJobSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *jobServiceClient) SyncSchedules(ctx context.Context, req *v1.SyncSchedulesRequest) (*v1.SyncSchedulesResponse, error) {
+	var res v1.SyncSchedulesResponse
+	if err := c.client.CallUnary(ctx, jobServiceSyncSchedulesSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -635,6 +677,18 @@ func (h jobServiceHandler) putJob(ctx context.Context, _ connect.Spec, stream co
 		return err
 	}
 	res, err := h.svc.PutJob(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h jobServiceHandler) syncSchedules(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.SyncSchedulesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SyncSchedules(ctx, &req)
 	if err != nil {
 		return err
 	}

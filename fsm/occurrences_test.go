@@ -188,6 +188,7 @@ func TestOccurrencesInABacklog(t *testing.T) {
 		Template: &storagev1.Template{Queue: "q"}, WatermarkMs: epochMS + 1e9,
 	}
 	s.Set(keys.Job("t", "mine"), rows.MustEncode(j.MarshalVT()))
+	s.Set(keys.Meta(), rows.MustEncode((&storagev1.Meta{Ready: 120_006}).MarshalVT()))
 	var want []string
 	for i := range int64(60_000) {
 		put("another", epochMS+i, "")

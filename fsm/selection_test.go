@@ -207,6 +207,17 @@ func TestNewestFirstHasTheSameItemsInReverse(t *testing.T) {
 					return occurrences(q, c, limit)
 				})
 			}
+			for _, where := range r.selections("t") {
+				read := func(isNewestFirst bool, c []byte) ([]timed, []byte) {
+					return historyItems(query.ReadSelectedHistory(r.s, f, where, isNewestFirst, c, 3))
+				}
+				selected := pages(t, func(c []byte) ([]timed, []byte) { return read(false, c) })
+				expectNewestFirst(t, fmt.Sprint(j.JobID, " where ", where), selected, 3, func(c []byte) ([]timed, []byte) { return read(true, c) })
+			}
+			q.FromMS, q.ToMS, q.NewestFirst = epochMS+(r.now-epochMS)/2, r.now+5*bound.MinuteMS, false
+			period := pages(t, func(c []byte) ([]timed, []byte) { return occurrences(q, c, 1000) })
+			q.NewestFirst = true
+			expectNewestFirst(t, "a period of "+j.JobID, period, 7, func(c []byte) ([]timed, []byte) { return occurrences(q, c, 7) })
 		}
 	}
 	if longest < 10 {

@@ -190,7 +190,7 @@ func (r *lastRunReader) Get(key []byte) ([]byte, bool) {
 
 func (r *lastRunReader) Scan(start, end []byte, fn func(key, value []byte) bool) {
 	r.reads++
-	if !bytes.Equal(start, []byte{keys.KindLeased}) || !bytes.Equal(end, []byte{keys.KindLeased + 1}) {
+	if start[0] != keys.KindLeased {
 		r.shard.Scan(start, end, func(key, value []byte) bool {
 			r.reads++
 			return fn(key, value)
@@ -201,6 +201,9 @@ func (r *lastRunReader) Scan(start, end []byte, fn func(key, value []byte) bool)
 		r.indexLeases()
 	}
 	for _, key := range r.leases[r.job.JobID] {
+		if bytes.Compare(key, start) < 0 || bytes.Compare(key, end) >= 0 {
+			continue
+		}
 		if value, ok := r.Get(key); ok && !fn(key, value) {
 			return
 		}
@@ -209,7 +212,7 @@ func (r *lastRunReader) Scan(start, end []byte, fn func(key, value []byte) bool)
 
 func (r *lastRunReader) indexLeases() {
 	r.leases = map[string][][]byte{}
-	rows.ScanKind(r.shard, keys.KindLeased, func(key, value []byte) bool {
+	search.ScanRecentLeases(r.shard, func(key, value []byte) bool {
 		tenant, jobID := rows.JobOfLease(key, value)
 		if string(tenant) == r.job.Tenant {
 			r.leases[string(jobID)] = append(r.leases[string(jobID)], bytes.Clone(key))

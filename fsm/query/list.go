@@ -159,26 +159,33 @@ func ReadSelectedHistory(
 	w := walk{Finder: search.NewFinder(r, maxHistoryRows), filter: own, limit: limit, hidden: hiddenRowsOf(r, maxHistoryRows)}
 	h.Next = w.run(cursor, func(e *storagev1.Execution, v *storagev1.RangeVerdict, late bool) bool {
 		isOwn := e == nil || e.Tenant == job.Tenant && e.JobId == job.JobID
-		return isOwn && h.add(r, where, e, v, late)
+		if !isOwn || !isInHistory(r, where, e, v, late) {
+			return false
+		}
+		h.add(e, v, late)
+		return true
 	})
 	return h
 }
 
-// add adds an execution, a range or a late attempt unless where, which may be nil, excludes it. It reports whether it did.
-func (h *History) add(r rows.Reader, where *storagev1.Selection, e *storagev1.Execution, v *storagev1.RangeVerdict, late bool) bool {
+// isInHistory reports whether a history lists an execution, a range or a late attempt. where may be nil.
+func isInHistory(r rows.Reader, where *storagev1.Selection, e *storagev1.Execution, v *storagev1.RangeVerdict, late bool) bool {
+	if v != nil || late {
+		return where == nil
+	}
+	return !rows.IsStep(e) && (where == nil || filters.Selects(r, where, e))
+}
+
+// add adds an execution, a range or a late attempt.
+func (h *History) add(e *storagev1.Execution, v *storagev1.RangeVerdict, late bool) {
 	switch {
-	case where != nil && (v != nil || late || !filters.Selects(r, where, e)):
-		return false
 	case v != nil:
 		h.Verdicts = append(h.Verdicts, v)
-	case rows.IsStep(e) && !late:
-		return false
 	case late:
 		h.Late = append(h.Late, e)
 	default:
 		h.Executions = append(h.Executions, e)
 	}
-	return true
 }
 
 // walk iterates in key order over the rows that can hold executions, so that a key can
@@ -246,6 +253,26 @@ var (
 	}
 )
 
+// statesByKind has the states of the executions in each kind of row.
+var statesByKind = map[byte][]storagev1.ExecutionState{
+	keys.KindTimer:    {storagev1.ExecutionState_EXECUTION_STATE_WAITING},
+	keys.KindReady:    {storagev1.ExecutionState_EXECUTION_STATE_READY},
+	keys.KindLeased:   {storagev1.ExecutionState_EXECUTION_STATE_LEASED},
+	keys.KindRetrying: {storagev1.ExecutionState_EXECUTION_STATE_RETRYING},
+	keys.KindDead:     {storagev1.ExecutionState_EXECUTION_STATE_DEAD},
+	keys.KindEnded:    endedStates,
+	keys.KindStep:     append([]storagev1.ExecutionState{storagev1.ExecutionState_EXECUTION_STATE_DEAD}, endedStates...),
+	keys.KindHeld: {
+		storagev1.ExecutionState_EXECUTION_STATE_READY, storagev1.ExecutionState_EXECUTION_STATE_BLOCKED,
+		storagev1.ExecutionState_EXECUTION_STATE_RUNNING,
+	},
+}
+
+// mayHold reports whether a kind of row can hold an execution that matches where, which may be nil.
+func mayHold(kind byte, where *storagev1.Selection) bool {
+	return where == nil || filters.MayHaveState(where, statesByKind[kind]...)
+}
+
 // spans returns the key ranges to read for the filter, in order.
 func (w *walk) spans() []keys.Span {
 	f := w.filter
@@ -253,33 +280,27 @@ func (w *walk) spans() []keys.Span {
 		return w.sequenceSpans()
 	}
 	var spans []keys.Span
-	wants := func(states ...storagev1.ExecutionState) bool { return filters.MayHaveState(f, states...) }
-	if wants(storagev1.ExecutionState_EXECUTION_STATE_RETRYING) {
-		spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindRetrying, f.Tenant, f.JobId)))
+	for _, kind := range [...]byte{keys.KindRetrying, keys.KindDead, keys.KindHeld} {
+		if mayHold(kind, f) {
+			spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(kind, f.Tenant, f.JobId)))
+		}
 	}
-	if wants(storagev1.ExecutionState_EXECUTION_STATE_DEAD) {
-		spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindDead, f.Tenant, f.JobId)))
-	}
-	if wants(storagev1.ExecutionState_EXECUTION_STATE_READY, storagev1.ExecutionState_EXECUTION_STATE_BLOCKED,
-		storagev1.ExecutionState_EXECUTION_STATE_RUNNING) {
-		spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindHeld, f.Tenant, f.JobId)))
-	}
-	if wants(storagev1.ExecutionState_EXECUTION_STATE_LEASED) {
+	if mayHold(keys.KindLeased, f) {
 		spans = append(spans, keys.PrefixSpan([]byte{keys.KindLeased}))
 	}
-	if wants(storagev1.ExecutionState_EXECUTION_STATE_READY) {
+	if mayHold(keys.KindReady, f) {
 		spans = append(spans, search.ReadySpans(w.Rows, f.Tenant, f.Queue)...)
 	}
 	if f.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP {
-		if wants(endedStates...) || wants(storagev1.ExecutionState_EXECUTION_STATE_DEAD) {
+		if mayHold(keys.KindStep, f) {
 			spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindStep, f.Tenant, f.JobId)))
 		}
 		return spans
 	}
-	if wants(storagev1.ExecutionState_EXECUTION_STATE_WAITING) {
+	if mayHold(keys.KindTimer, f) {
 		spans = append(spans, w.waitingSpans()...)
 	}
-	if wants(endedStates...) {
+	if mayHold(keys.KindEnded, f) {
 		spans = append(spans, w.endedSpans()...)
 	}
 	return spans

@@ -2,6 +2,7 @@ package query
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"slices"
 
@@ -12,136 +13,202 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Rows can only be scanned forward. To list a job's runs newest first, a binary search therefore finds the longest period up to the
-// cursor whose items fit in a page, and the page is reversed.
+// Rows can only be scanned forward. To list a job's runs newest first, a search keeps the unread periods of each source, and always
+// reads the period that ends last. It reads only a few rows from the period's start, and divides the rest into two halves. A page thus
+// reads no row twice, and the number of rows that it reads in vain is logarithmic in the length of the history.
 
-// periodReader returns the first page of the items in [fromMS, toMS], oldest first, from a forward cursor. A toMS of 0 sets no end.
-type periodReader func(fromMS, toMS int64, cursor []byte) (items []listedOccurrence, next []byte)
+// maxPeriodRows is how many rows are read from a period before it is divided.
+const maxPeriodRows = 30
 
-// newestCursor is the end of the next page, and the forward cursor within that millisecond if it has more items than fit in a page.
-func newestCursor(toMS int64, within []byte) []byte {
-	return append(binary.BigEndian.AppendUint64(nil, uint64(toMS)), within...)
+// source adds items to the lister from its cursor on, and records where it has stopped if there are more.
+type source func()
+
+// position is a place in the list. The latest millisecond comes first, and the items of one millisecond are in the order of their sort
+// keys. An empty order is the start of the millisecond.
+type position struct {
+	atMS  int64
+	order []byte
 }
 
-// readNewest returns a page of the items in [startMS, endMS], newest first. nowMS is only where the search begins.
-func readNewest(read periodReader, startMS, endMS, nowMS int64, cursor []byte, limit int) (page []listedOccurrence, next []byte) {
+func (p position) compare(q position) int {
+	return cmp.Or(cmp.Compare(q.atMS, p.atMS), bytes.Compare(p.order, q.order))
+}
+
+func (p position) cursor() []byte {
+	return append(binary.BigEndian.AppendUint64(nil, uint64(p.atMS)), p.order...)
+}
+
+// unlisted is an item that has been read or, if it has a source, an unread period. A period begins at the sort key from and ends with
+// the millisecond of its position, which is the first that any of its items can have.
+type unlisted struct {
+	position
+	item   listedOccurrence
+	source source
+	from   []byte
+}
+
+// newestSearch reads one page.
+type newestSearch struct {
+	lister *occurrenceLister
+	// keeps reports whether an item belongs in the list.
+	keeps func(*listedOccurrence) bool
+	// rest is what has not been listed yet, with the first position last.
+	rest []*unlisted
+}
+
+// page returns up to limit items of the sources from cursor on, newest first. It reads about maxHistoryRows rows, and more only if the
+// cursor could not advance otherwise.
+func (s *newestSearch) page(sources []source, cursor []byte, limit int) (page []listedOccurrence, next []byte) {
+	c := s.lister
+	c.limit = min(max(maxHistoryRows/8/len(sources), 2), maxPeriodRows)
+	start := position{atMS: cmp.Or(c.q.ToMS, bound.MaxInstantMS)}
 	if len(cursor) >= 8 {
-		endMS = int64(binary.BigEndian.Uint64(cursor))
+		start = position{min(int64(binary.BigEndian.Uint64(cursor)), start.atMS), cursor[8:]}
 	}
-	if len(cursor) > 8 {
-		return readInstant(read, startMS, endMS, cursor[8:])
-	}
-	page, more := read(startMS, endMS, nil)
-	if more == nil {
-		slices.Reverse(page)
-		return page, nil
-	}
-	// The period from tooEarly on does not fit in a page. The one from fits on does, and has the items in page.
-	tooEarly, fits := startMS, int64(bound.MaxInstantMS)+1
-	if len(page) > 0 {
-		tooEarly = max(tooEarly, page[0].FromMS)
-	}
-	if endMS != 0 {
-		fits = endMS + 1
-	}
-	page = nil
-	for fits-tooEarly > 1 && len(page) < limit {
-		fromMS := tooEarly + (fits-tooEarly)/2
-		if tooEarly < nowMS && nowMS < fromMS {
-			fromMS = nowMS
+	s.begin(sources, start)
+	for size, lastMS := 0, start.atMS; len(s.rest) > 0; {
+		u := s.rest[len(s.rest)-1]
+		if u.compare(start) <= 0 {
+			c.Spent = 0
 		}
-		items, more := read(fromMS, endMS, nil)
-		if more != nil {
-			tooEarly = fromMS
-			continue
-		}
-		// A range that begins earlier belongs to a later page.
-		page, fits = slices.DeleteFunc(items, func(o listedOccurrence) bool { return o.FromMS < fromMS }), fromMS
-		if len(page) > limit/2 {
+		isItem := u.source == nil
+		if isItem && (len(page) >= limit || size >= bound.MaxPageBytes) || !isItem && c.Spent >= maxHistoryRows {
+			if isItem && u.atMS < lastMS {
+				u.order = nil
+			}
+			next = u.cursor()
 			break
 		}
+		s.rest = s.rest[:len(s.rest)-1]
+		if isItem {
+			page, size, lastMS = append(page, u.item), size+u.item.size, u.atMS
+		} else {
+			s.read(u)
+		}
 	}
-	if len(page) == 0 && fits-1 == endMS {
-		return readInstant(read, startMS, endMS, nil)
-	}
-	slices.Reverse(page)
-	return page, cursorBefore(fits, startMS)
+	slices.SortFunc(page, func(a, b listedOccurrence) int { return bytes.Compare(b.order, a.order) })
+	return page, next
 }
 
-// readInstant returns a page of the items of one millisecond.
-func readInstant(read periodReader, startMS, atMS int64, cursor []byte) (page []listedOccurrence, next []byte) {
-	page, next = read(atMS, atMS, cursor)
-	if atMS > startMS {
-		page = slices.DeleteFunc(page, func(o listedOccurrence) bool { return o.FromMS < atMS })
+// begin adds the periods of each source from start on.
+func (s *newestSearch) begin(sources []source, start position) {
+	for _, src := range sources {
+		if len(start.order) == 0 {
+			s.addPeriod(src, nil, start.atMS)
+			continue
+		}
+		s.addPeriod(src, start.order, start.atMS)
+		s.addPeriod(src, nil, start.atMS-1)
 	}
-	if next != nil && bytes.Compare(next, keys.AppendTime(nil, atMS+1)) < 0 {
-		return page, newestCursor(atMS, next)
-	}
-	return page, cursorBefore(atMS, startMS)
 }
 
-// cursorBefore returns the cursor for the items before fromMS, or nil if there can be none.
-func cursorBefore(fromMS, startMS int64) []byte {
-	if fromMS <= max(startMS, 1) {
-		return nil
+func (s *newestSearch) add(u *unlisted) {
+	i, _ := slices.BinarySearchFunc(s.rest, u, func(a, b *unlisted) int { return b.compare(a.position) })
+	s.rest = slices.Insert(s.rest, i, u)
+}
+
+func (s *newestSearch) addPeriod(src source, from []byte, toMS int64) {
+	period := &unlisted{position: position{atMS: toMS}, source: src, from: from}
+	if from != nil && timeOfOrder(from) == toMS {
+		period.order = from
 	}
-	return newestCursor(fromMS-1, nil)
+	s.add(period)
+}
+
+// read replaces a period with its first items and the halves of the rest.
+func (s *newestSearch) read(period *unlisted) {
+	c, toMS := s.lister, period.atMS
+	c.items, c.end, c.q.ToMS = c.items[:0], nil, max(toMS, 1) // 0 would set no end
+	c.seek(period.from)
+	period.source()
+	for _, o := range c.items {
+		if o.FromMS <= toMS && !c.beyond(o.order) && s.keeps(&o) {
+			s.add(&unlisted{position: position{o.FromMS, o.order}, item: o})
+		} else {
+			c.bytes -= o.size
+		}
+	}
+	if c.end == nil || timeOfOrder(c.end) > toMS {
+		return
+	}
+	fromMS := timeOfOrder(c.end)
+	middleMS := fromMS + (toMS-fromMS)/2
+	if fromMS <= c.q.NowMS && c.q.NowMS < middleMS { // few items are in the future
+		middleMS = c.q.NowMS
+	}
+	s.addPeriod(period.source, c.end, middleMS)
+	if middleMS < toMS {
+		s.addPeriod(period.source, keys.AppendTime(nil, middleMS+1), toMS)
+	}
 }
 
 // readNewestOccurrences is ReadOccurrences for a query with NewestFirst.
 func readNewestOccurrences(r rows.Reader, q OccurrenceQuery, j *storagev1.Job, cursor []byte, limit int) *Occurrences {
 	out := &Occurrences{Job: j}
-	read := func(fromMS, toMS int64, cursor []byte) ([]listedOccurrence, []byte) {
-		period := q
-		period.FromMS, period.ToMS = fromMS, toMS
-		c := &occurrenceLister{
-			Finder: search.NewFinder(r, 0), q: period, j: j, cursor: cursor, limit: limit, seeks: maxHistoryRows,
-			skipsEarlierRanges: fromMS > q.FromMS,
-		}
-		c.readRows(c.groups())
+	c := &occurrenceLister{Finder: search.NewFinder(r, 0), q: q, j: j}
+	ofJob := func() {
 		if q.ToMS == 0 { // only the next pending occurrence is wanted, wherever the period ends
 			c.q.ToMS = 0
 		}
 		c.ofJob(out)
-		c.items = slices.DeleteFunc(c.items, func(o listedOccurrence) bool { return toMS != 0 && o.FromMS > toMS })
-		return c.cut()
 	}
-	items, next := readNewest(read, q.FromMS, q.ToMS, q.NowMS, cursor, limit)
+	s := newestSearch{lister: c, keeps: func(*listedOccurrence) bool { return true }}
+	items, next := s.page(append(c.periodSources(c.groups(), nil), ofJob), cursor, limit)
 	out.List, out.Next = occurrencesIn(items), next
 	return out
 }
 
-// readNewestHistory is readHistory with the latest nominal time first.
+// readNewestHistory is ReadSelectedHistory with the latest nominal time first.
 func readNewestHistory(r rows.Reader, job keys.JobRef, where *storagev1.Selection, cursor []byte, limit int) *History {
-	j, groups := rows.ReadJob(r, job.Tenant, job.JobID), historyGroups(r, job.Tenant, job.JobID)
-	read := func(fromMS, toMS int64, cursor []byte) ([]listedOccurrence, []byte) {
-		c := &occurrenceLister{
-			q:      OccurrenceQuery{Tenant: job.Tenant, JobID: job.JobID, FromMS: fromMS, ToMS: toMS, AllKinds: true},
-			Finder: search.NewFinder(r, 0), j: j, cursor: cursor, limit: limit, seeks: maxHistoryRows, isHistory: true, skipsEarlierRanges: true,
-		}
-		c.readRows(groups)
-		if j != nil {
-			if _, e := search.Waiting(r, job.Tenant, job.JobID, j); e != nil {
-				c.addExecution(e)
-			}
-		}
-		return c.cut()
+	c := &occurrenceLister{
+		Finder: search.NewFinder(r, 0), j: rows.ReadJob(r, job.Tenant, job.JobID), isHistory: true,
+		q: OccurrenceQuery{Tenant: job.Tenant, JobID: job.JobID, AllKinds: true, NowMS: rows.ReadMeta(r).GetClockMs()},
 	}
-	items, next := readNewest(read, 0, 0, rows.ReadMeta(r).GetClockMs(), cursor, limit)
+	waiting := func() {
+		if c.j == nil {
+			return
+		}
+		if _, e := search.Waiting(r, job.Tenant, job.JobID, c.j); e != nil {
+			c.addExecution(e)
+		}
+	}
+	s := newestSearch{lister: c, keeps: func(o *listedOccurrence) bool { return isInHistory(r, where, o.Execution, o.verdict, o.isLate) }}
+	items, next := s.page(append(c.periodSources(historyGroups(r, job, where), where), waiting), cursor, limit)
 	h := &History{Next: next}
 	for _, o := range items {
-		h.add(r, where, o.Execution, o.verdict, o.isLate)
+		h.add(o.Execution, o.verdict, o.isLate)
 	}
 	return h
 }
 
-// historyGroups lists the groups of all of a job's incarnations that have rows.
-func historyGroups(r rows.Reader, tenant, jobID string) (groups []rowGroup) {
-	prefixes := [][]byte{
-		keys.OfJob(keys.KindRetrying, tenant, jobID), keys.OfJob(keys.KindDead, tenant, jobID), keys.OfJob(keys.KindHeld, tenant, jobID),
+// periodSources returns the groups, the leases and the streams of ready rows. It leaves out what cannot match where, which may be nil.
+func (c *occurrenceLister) periodSources(groups []rowGroup, where *storagev1.Selection) (sources []source) {
+	for _, g := range groups {
+		sources = append(sources, func() { c.group(g, c.limit) })
 	}
-	for _, bucket := range search.NewFinder(r, 0).LiveBuckets() {
-		prefixes = append(prefixes, keys.AppendName(keys.AppendName(keys.EndedBucket(bucket), tenant), jobID))
+	if mayHold(keys.KindLeased, where) {
+		sources = append(sources, c.leased)
+	}
+	if c.j != nil && mayHold(keys.KindReady, where) {
+		for _, stream := range c.streams() {
+			sources = append(sources, func() { c.stream(stream, c.limit) })
+		}
+	}
+	return sources
+}
+
+// historyGroups lists the groups of all of a job's incarnations that have rows and can match where, which may be nil.
+func historyGroups(r rows.Reader, job keys.JobRef, where *storagev1.Selection) (groups []rowGroup) {
+	var prefixes [][]byte
+	for _, kind := range [...]byte{keys.KindRetrying, keys.KindDead, keys.KindHeld} {
+		if mayHold(kind, where) {
+			prefixes = append(prefixes, keys.OfJob(kind, job.Tenant, job.JobID))
+		}
+	}
+	if mayHold(keys.KindEnded, where) {
+		for _, bucket := range search.NewFinder(r, 0).LiveBuckets() {
+			prefixes = append(prefixes, keys.AppendName(keys.AppendName(keys.EndedBucket(bucket), job.Tenant), job.JobID))
+		}
 	}
 	for _, prefix := range prefixes {
 		for from := prefix; ; {

@@ -81,7 +81,8 @@ func ReadOccurrences(r rows.Reader, q OccurrenceQuery, cursor []byte, limit int)
 	if q.NewestFirst {
 		return readNewestOccurrences(r, q, j, cursor, limit), true
 	}
-	c := &occurrenceLister{Finder: search.NewFinder(r, 0), q: q, j: j, cursor: cursor, limit: limit, seeks: maxHistoryRows}
+	c := &occurrenceLister{Finder: search.NewFinder(r, 0), q: q, j: j, limit: limit, seeks: maxHistoryRows}
+	c.seek(cursor)
 	return c.page(), true
 }
 
@@ -102,8 +103,6 @@ type occurrenceLister struct {
 	withTemplates bool
 	// isHistory includes all incarnations and the late attempts, and keeps the templates. j may then be nil.
 	isHistory bool
-	// skipsEarlierRanges leaves out the stored ranges that begin before the query's start.
-	skipsEarlierRanges bool
 
 	// fromMS is the start time, from the query or the cursor.
 	fromMS int64
@@ -120,10 +119,17 @@ type listedOccurrence struct {
 	// verdict is the row of a range. isLate means that Execution is the row of a late attempt.
 	verdict *storagev1.RangeVerdict
 	isLate  bool
+	// size is that of an execution's row.
+	size int
 }
 
 func occurrenceOrder(nominalMS int64, char byte, discriminator string) []byte {
 	return append(append(keys.AppendTime(nil, nominalMS), char), discriminator...)
+}
+
+func timeOfOrder(order []byte) int64 {
+	k := keys.ReadPart(order)
+	return k.Time()
 }
 
 // orderOf returns the sort key of a row. tail distinguishes the rows that have the same identity.
@@ -137,7 +143,12 @@ func (c *occurrenceLister) orderOf(id *keys.Identity, char byte, tail []byte) []
 
 func (c *occurrenceLister) page() *Occurrences {
 	out := &Occurrences{Job: c.j}
-	c.readRows(c.groups())
+	groups := c.groups()
+	for _, group := range groups {
+		c.group(group, max(1, maxHistoryRows/len(groups)))
+	}
+	c.leased()
+	c.ready()
 	c.ofJob(out)
 	items, next := c.cut()
 	out.List, out.Next = occurrencesIn(items), next
@@ -151,18 +162,11 @@ func occurrencesIn(items []listedOccurrence) (list []Occurrence) {
 	return list
 }
 
-// readRows collects the items of the groups, and the leased and ready executions.
-func (c *occurrenceLister) readRows(groups []rowGroup) {
-	c.fromMS = max(c.q.FromMS, 0)
-	if at := keys.ReadPart(c.cursor); len(c.cursor) > 0 {
-		c.fromMS = max(c.fromMS, at.Time())
-	}
-	for _, group := range groups {
-		c.group(group, max(1, maxHistoryRows/len(groups)))
-	}
-	c.leased()
-	if c.j != nil {
-		c.ready()
+// seek makes the following reads begin at a sort key, which may be nil.
+func (c *occurrenceLister) seek(cursor []byte) {
+	c.cursor, c.fromMS = cursor, max(c.q.FromMS, 0)
+	if len(cursor) > 0 {
+		c.fromMS = max(c.fromMS, timeOfOrder(cursor))
 	}
 }
 
@@ -195,7 +199,7 @@ func (c *occurrenceLister) add(o listedOccurrence) {
 	if bytes.Compare(o.order, c.cursor) < 0 || o.ToMS < c.q.FromMS || c.q.ToMS != 0 && o.FromMS > c.q.ToMS {
 		return
 	}
-	c.items = append(c.items, o)
+	c.items, c.bytes = append(c.items, o), c.bytes+o.size
 }
 
 func (c *occurrenceLister) addExecution(e *storagev1.Execution) {
@@ -203,8 +207,7 @@ func (c *occurrenceLister) addExecution(e *storagev1.Execution) {
 		rows.IsStep(e) && !c.withSteps {
 		return
 	}
-	c.bytes += e.SizeVT()
-	queue := e.Template.GetQueue()
+	size, queue := e.SizeVT(), e.Template.GetQueue()
 	e.Result = nil
 	if !c.isHistory {
 		e.Progress = nil
@@ -215,6 +218,7 @@ func (c *occurrenceLister) addExecution(e *storagev1.Execution) {
 	c.add(listedOccurrence{
 		order:      c.orderOf(new(keys.IdentityOf(e)), keys.KindChar(e.Kind), nil),
 		Occurrence: Occurrence{FromMS: e.NominalMs, ToMS: e.NominalMs, Count: 1, Execution: e, Queue: queue},
+		size:       size,
 	})
 }
 
@@ -266,23 +270,14 @@ func (c *occurrenceLister) groups() (groups []rowGroup) {
 	return groups
 }
 
-// group reads up to most rows of a group, or one page's worth. Skipped ranges are read
-// from the first one, because a range that contains the query's start begins before
-// it.
+// group reads up to most rows of a group, or one page's worth.
 func (c *occurrenceLister) group(g rowGroup, most int) {
-	fromMS := c.fromMS
-	if g.char == keys.CharRange && !c.skipsEarlierRanges {
-		fromMS = 0
-		if at := keys.ReadPart(c.cursor); len(c.cursor) > 0 {
-			fromMS = at.Time()
-		}
-	}
 	end := keys.PrefixEnd(g.prefix)
 	if c.q.ToMS != 0 {
 		end = keys.AppendTime(bytes.Clone(g.prefix), c.q.ToMS+1)
 	}
 	read, had := 0, len(c.items)
-	c.Rows.Scan(keys.AppendTime(bytes.Clone(g.prefix), fromMS), end, func(key, value []byte) bool {
+	c.Rows.Scan(c.startOf(g), end, func(key, value []byte) bool {
 		k := keys.ReadPart(key[len(g.prefix):])
 		id := keys.Identity{Tenant: c.q.Tenant, JobID: c.q.JobID, Incarnation: g.incarnation}
 		id.NominalMS, id.Discriminator = k.Time(), k.Name()
@@ -303,6 +298,7 @@ func (c *occurrenceLister) group(g rowGroup, most int) {
 			return false
 		}
 		read++
+		c.Spend()
 		if g.char == keys.CharLate {
 			late := Occurrence{FromMS: id.NominalMS, ToMS: id.NominalMS, Execution: rows.DecodeNamed(key, bytes.Clone(value), &id)}
 			c.add(listedOccurrence{order: order, Occurrence: late, isLate: true})
@@ -311,6 +307,24 @@ func (c *occurrenceLister) group(g rowGroup, most int) {
 		}
 		return true
 	})
+}
+
+// startOf returns a key before which a group has no row that the lister needs. Skipped ranges are needed from the first one, because a
+// range that contains the query's start begins before it.
+func (c *occurrenceLister) startOf(g rowGroup) []byte {
+	fromMS := c.fromMS
+	if g.char == keys.CharRange {
+		fromMS = 0
+		if len(c.cursor) > 0 {
+			fromMS = timeOfOrder(c.cursor)
+		}
+	}
+	start := keys.AppendTime(bytes.Clone(g.prefix), fromMS)
+	if rest, isWithin := bytes.CutPrefix(c.cursor, occurrenceOrder(fromMS, g.char, "")); isWithin {
+		discriminator, _, _ := bytes.Cut(rest, []byte{0})
+		start = append(start, discriminator...)
+	}
+	return start
 }
 
 func (c *occurrenceLister) row(key, value []byte, id *keys.Identity) {
@@ -328,9 +342,9 @@ func (c *occurrenceLister) row(key, value []byte, id *keys.Identity) {
 	}
 }
 
-// leased walks the leases: see search.Finder.leased. Only the job's are decoded.
+// leased walks the leases, which have no index by job. Only the job's are decoded.
 func (c *occurrenceLister) leased() {
-	rows.ScanKind(c.Rows, keys.KindLeased, func(key, value []byte) bool {
+	search.ScanRecentLeases(c.Rows, func(key, value []byte) bool {
 		tenant, jobID := rows.JobOfLease(key, value)
 		if string(tenant) == c.q.Tenant && string(jobID) == c.q.JobID {
 			c.addExecution(rows.DecodeExecution(key, bytes.Clone(value)))
@@ -339,31 +353,51 @@ func (c *occurrenceLister) leased() {
 	})
 }
 
-// ready searches the job's own stream, and the tenant's others within bound.MaxListSeeks.
-// See search.Finder.ready.
+// readyStream is the ready rows of a stream whose keys hold one jitter offset.
+type readyStream struct {
+	prefix   []byte
+	offsetMS int64
+}
+
+// ready reads the job's ready executions.
 func (c *occurrenceLister) ready() {
-	queue, priority, fairness := c.j.Queue, c.j.Priority, c.j.FairnessKey
-	if t := c.j.Template; t != nil {
-		queue, priority, fairness = t.Queue, t.Priority, t.FairnessKey
-	}
-	streams := [][]byte{keys.ReadyStreamPrefix(queue, priority, c.q.Tenant, fairness)}
-	search.NewFinder(c.Rows, bound.MaxListSeeks).Streams(c.q.Tenant, func(_, _ string, _ uint32, prefix []byte) bool {
-		if !bytes.Equal(prefix, streams[0]) {
-			streams = append(streams, prefix)
-		}
-		return true
-	})
-	offsetsMS := append(slices.Clone(series.Offsets(c.j)), 0)
-	for _, prefix := range streams {
-		for _, offsetMS := range offsetsMS {
-			c.stream(prefix, offsetMS, max(1, c.seeks/len(streams)/len(offsetsMS)))
-		}
+	streams := c.streams()
+	for _, s := range streams {
+		c.stream(s, max(1, c.seeks/len(streams)))
 	}
 }
 
-// stream reads the job's ready executions in a stream whose keys hold the given jitter offset. The stream also holds other
-// jobs' executions, so it seeks from one nominal time to the next, at most most times.
-func (c *occurrenceLister) stream(prefix []byte, offsetMS int64, most int) {
+// streams lists the tenant's streams that have rows, within bound.MaxListSeeks. It never misses the job's own. See search.Finder.ready.
+func (c *occurrenceLister) streams() (streams []readyStream) {
+	if rows.ReadMeta(c.Rows).Ready == 0 { // a search would step over every row that was deleted since the last compaction
+		return nil
+	}
+	var prefixes [][]byte
+	f := search.NewFinder(c.Rows, bound.MaxListSeeks)
+	f.Streams(c.q.Tenant, func(_, _ string, _ uint32, prefix []byte) bool {
+		prefixes = append(prefixes, prefix)
+		return true
+	})
+	own := keys.ReadyStreamPrefix(c.j.Queue, c.j.Priority, c.q.Tenant, c.j.FairnessKey)
+	if t := c.j.Template; t != nil {
+		own = keys.ReadyStreamPrefix(t.Queue, t.Priority, c.q.Tenant, t.FairnessKey)
+	}
+	if f.Exceeded() && !slices.ContainsFunc(prefixes, func(prefix []byte) bool { return bytes.Equal(prefix, own) }) {
+		prefixes = append(prefixes, own)
+	}
+	offsetsMS := append(slices.Clone(series.Offsets(c.j)), 0)
+	for _, prefix := range prefixes {
+		for _, offsetMS := range offsetsMS {
+			streams = append(streams, readyStream{prefix, offsetMS})
+		}
+	}
+	return streams
+}
+
+// stream reads the job's ready executions in a stream. The stream also holds other jobs' executions, so it seeks from one nominal time
+// to the next, at most most times.
+func (c *occurrenceLister) stream(s readyStream, most int) {
+	prefix, offsetMS := s.prefix, s.offsetMS
 	end := keys.PrefixEnd(prefix)
 	if c.q.ToMS != 0 {
 		end = keys.AppendTime(bytes.Clone(prefix), c.q.ToMS+offsetMS+1)
@@ -374,6 +408,7 @@ func (c *occurrenceLister) stream(prefix []byte, offsetMS int64, most int) {
 			c.truncateAt(keys.AppendTime(nil, atMS))
 			return
 		}
+		c.Spend()
 		next := int64(-1)
 		c.Rows.Scan(keys.AppendName(keys.AppendTime(bytes.Clone(prefix), atMS+offsetMS), c.q.JobID), end, func(key, value []byte) bool {
 			id, due := keys.MustIdentity(key), keys.ReadPart(key[len(prefix):])

@@ -198,6 +198,7 @@ func TestPagesOfManyStreams(t *testing.T) {
 	streamsOf(s, n)
 	other := &storagev1.Execution{Tenant: "s", JobId: "other", Incarnation: 1, Template: &storagev1.Template{Queue: "a"}}
 	s.Set(keys.Ready(other), rows.MustEncode(other.MarshalVT()))
+	s.Set(keys.Meta(), rows.MustEncode((&storagev1.Meta{Ready: n + 1}).MarshalVT()))
 	if spans := search.ReadySpans(s, "t", ""); len(spans) != 1 {
 		t.Errorf("%d spans", len(spans))
 	}

@@ -158,6 +158,13 @@ func TestAHistoryDoesNotStepOverTheFinishedWorkOfOtherJobs(t *testing.T) {
 	h.add("mine", storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED, 1000, 1000)
 	alone := h.stepsOf(t, nil, 1000, h.runs)
 	h.finishOthers(others)
+	h.steps = 0
+	query.ReadHistory(h, "t", "mine", nil, 1)
+	query.ListExecutions(h, &storagev1.Selection{Tenant: "t", JobId: "mine"}, nil, 1, 100)
+	view, _ := query.GetJob(h, "t", "mine")
+	if query.ReadCurrentRuns(h, &view, h.meta.ClockMs); h.steps > 500 {
+		t.Errorf("%d steps found the first and the current runs in an idle shard", h.steps)
+	}
 	h.add("other", storagev1.ExecutionState_EXECUTION_STATE_LEASED, 10, 1)
 	if steps := h.stepsOf(t, nil, 1000, h.runs); steps > alone+50 {
 		t.Errorf("%d steps beside leases, and %d alone", steps, alone)

@@ -102,7 +102,7 @@ const jobLookupCost = 8
 // stable order. It reads at most about budget rows and returns little more than
 // 8 MiB, so a page may be short or empty and still have a next cursor.
 func ListExecutions(r rows.Reader, s *storagev1.Selection, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
-	w := walk{Finder: search.NewFinder(r, max(budget, 1)), filter: s, limit: limit, hidden: hiddenRowsOf(r, budget)}
+	w := walk{Finder: search.NewFinder(skipIdle(r), max(budget, 1)), filter: s, limit: limit, hidden: hiddenRowsOf(r, budget)}
 	var charged rows.Reader = lookups{r, w.Finder}
 	next = w.run(cursor, func(e *storagev1.Execution, _ *storagev1.RangeVerdict, late bool) bool {
 		if e == nil || late || !filters.Selects(charged, s, e) {
@@ -156,7 +156,7 @@ func ReadSelectedHistory(
 	own := cmp.Or(where.CloneVT(), &storagev1.Selection{})
 	own.Tenant, own.JobId, own.SequenceKey = job.Tenant, job.JobID, ""
 	h := &History{}
-	w := walk{Finder: search.NewFinder(r, maxHistoryRows), filter: own, limit: limit, hidden: hiddenRowsOf(r, maxHistoryRows)}
+	w := walk{Finder: search.NewFinder(skipIdle(r), maxHistoryRows), filter: own, limit: limit, hidden: hiddenRowsOf(r, maxHistoryRows)}
 	h.Next = w.run(cursor, func(e *storagev1.Execution, v *storagev1.RangeVerdict, late bool) bool {
 		isOwn := e == nil || e.Tenant == job.Tenant && e.JobId == job.JobID
 		if !isOwn || !isInHistory(r, where, e, v, late) {

@@ -369,11 +369,8 @@ func (c *occurrenceLister) ready() {
 
 // streams lists the tenant's streams that have rows, within bound.MaxListSeeks. It never misses the job's own. See search.Finder.ready.
 func (c *occurrenceLister) streams() (streams []readyStream) {
-	if rows.ReadMeta(c.Rows).Ready == 0 { // a search would step over every row that was deleted since the last compaction
-		return nil
-	}
 	var prefixes [][]byte
-	f := search.NewFinder(c.Rows, bound.MaxListSeeks)
+	f := search.NewFinder(skipIdle(c.Rows), bound.MaxListSeeks)
 	f.Streams(c.q.Tenant, func(_, _ string, _ uint32, prefix []byte) bool {
 		prefixes = append(prefixes, prefix)
 		return true

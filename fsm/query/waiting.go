@@ -92,7 +92,7 @@ func queuesAhead(r rows.Reader, id keys.Identity) (queues []string) {
 
 // liveRuns is search.Finder.Live without the steps of workflows.
 func liveRuns(r rows.Reader, tenant, jobID string, limit, budget int) (rowKeys [][]byte, complete bool) {
-	f := search.NewFinder(r, budget)
+	f := search.NewFinder(skipIdle(r), budget)
 	f.SkipsSteps = true
 	return f.Live(tenant, jobID, limit)
 }

@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -115,6 +116,8 @@ func decodeMode(value []byte) (modeRecord, error) {
 // snapshot is the decoded access records at one revision. It never changes.
 type snapshot struct {
 	records control.AccessRecords
+	// decoded has the *knownToken or access.Binding of each such record that is not damaged, by key.
+	decoded map[string]any
 	mode    modeRecord
 	// tokens and bindings are sorted by name.
 	tokens   []access.Token
@@ -134,66 +137,84 @@ type knownToken struct {
 // newSnapshot decodes records. The snapshot is usable even with an error: a damaged token or binding grants nothing, and a damaged
 // mode counts as enforce.
 func newSnapshot(records control.AccessRecords) (*snapshot, error) {
-	s := &snapshot{
-		records: records, mode: modeRecord{Mode: access.Off}, byHash: map[access.Hash]*knownToken{},
+	return new(snapshot).next(records)
+}
+
+// next is newSnapshot for a later revision. It decodes only the tokens and bindings whose records have changed.
+func (s *snapshot) next(records control.AccessRecords) (*snapshot, error) {
+	next := &snapshot{
+		records: records, decoded: make(map[string]any, len(records.Values)), mode: modeRecord{Mode: access.Off},
+		byHash: make(map[access.Hash]*knownToken, len(s.byHash)), tokens: slices.Grow([]access.Token(nil), len(s.tokens)),
 		byCertificate: map[string][]access.Grant{}, byIssuer: map[string][]access.Binding{},
 	}
 	var first error
 	for _, key := range slices.Sorted(maps.Keys(records.Values)) {
-		if err := s.add(key, records.Values[key]); err != nil && first == nil {
+		value := records.Values[key]
+		if record, ok := s.decoded[key]; ok && bytes.Equal(value, s.records.Values[key]) {
+			next.index(key, record)
+		} else if err := next.add(key, value); err != nil && first == nil {
 			first = fmt.Errorf("access record %s: %w", key, err)
 		}
 	}
-	return s, first
+	return next, first
 }
 
 func (s *snapshot) add(key string, value []byte) (err error) {
+	var record any
 	if name, ok := strings.CutPrefix(key, tokenPrefix); ok {
-		return s.addToken(name, value)
-	}
-	if name, ok := strings.CutPrefix(key, bindingPrefix); ok {
-		return s.addBinding(name, value)
-	}
-	if key == modeKey {
+		record, err = decodeToken(name, value)
+	} else if name, ok := strings.CutPrefix(key, bindingPrefix); ok {
+		record, err = decodeBinding(name, value)
+	} else if key == modeKey {
 		s.mode, err = decodeMode(append([]byte{}, value...)) // an empty record is damaged, not absent
+	}
+	if record != nil && err == nil {
+		s.index(key, record)
 	}
 	return err
 }
 
-func (s *snapshot) addToken(name string, value []byte) error {
+// index adds a decoded token or binding.
+func (s *snapshot) index(key string, record any) {
+	s.decoded[key] = record
+	switch r := record.(type) {
+	case *knownToken:
+		s.tokens, s.byHash[r.Hash] = append(s.tokens, r.Token), r
+	case access.Binding:
+		s.bindings = append(s.bindings, r)
+		if r.Certificate == "" {
+			s.byIssuer[r.Issuer] = append(s.byIssuer[r.Issuer], r)
+			return
+		}
+		subject := canonicalName(r.Certificate)
+		s.byCertificate[subject] = append(s.byCertificate[subject], r.Grants...)
+	}
+}
+
+func decodeToken(name string, value []byte) (*knownToken, error) {
 	var r tokenRecord
 	if err := json.Unmarshal(value, &r); err != nil {
-		return err
+		return nil, err
 	}
 	if len(r.SHA256) != len(access.Hash{}) {
-		return errors.New("its hash is damaged")
+		return nil, errors.New("its hash is damaged")
 	}
 	t := access.Token{
 		Name: name, Hash: access.Hash(r.SHA256), Grants: grantsOf(r.Grants), Created: r.Created, Expires: r.Expires, CreatedBy: r.CreatedBy,
 	}
-	s.tokens = append(s.tokens, t)
-	s.byHash[t.Hash] = &knownToken{Token: t, principal: access.Principal{Name: "token:" + name, Grants: t.Grants}}
-	return nil
+	return &knownToken{Token: t, principal: access.Principal{Name: "token:" + name, Grants: t.Grants}}, nil
 }
 
-func (s *snapshot) addBinding(name string, value []byte) error {
+func decodeBinding(name string, value []byte) (access.Binding, error) {
 	var r bindingRecord
 	if err := json.Unmarshal(value, &r); err != nil {
-		return err
+		return access.Binding{}, err
 	}
 	claim := r.claim()
-	b := access.Binding{
+	return access.Binding{
 		Name: name, Certificate: r.Certificate, Issuer: claim.Issuer, Claim: claim.Claim, Value: claim.Value, Match: claim.Match,
 		Grants: grantsOf(r.Grants), Updated: r.Updated, UpdatedBy: r.UpdatedBy,
-	}
-	s.bindings = append(s.bindings, b)
-	if b.Certificate != "" {
-		subject := canonicalName(b.Certificate)
-		s.byCertificate[subject] = append(s.byCertificate[subject], b.Grants...)
-		return nil
-	}
-	s.byIssuer[b.Issuer] = append(s.byIssuer[b.Issuer], b)
-	return nil
+	}, nil
 }
 
 // has reports whether there is a record with the given key.

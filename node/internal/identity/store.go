@@ -162,7 +162,11 @@ func (s *Store) install(records control.AccessRecords) *snapshot {
 	if before != nil && before.records.Revision >= records.Revision {
 		return before.snapshot
 	}
-	next, err := newSnapshot(records)
+	last := new(snapshot)
+	if before != nil {
+		last = before.snapshot
+	}
+	next, err := last.next(records)
 	if err != nil {
 		s.cfg.Logger.Error("cannot read an access record", "error", err)
 	}

@@ -289,7 +289,7 @@ func (p *MemoryPlane) putLocked(ctx context.Context, s Setting, expected uint64)
 		return Setting{}, err
 	}
 	if expected == 0 && len(all) >= MaxSettings {
-		if err := CheckCapacity(s, maps.Values(all)); err != nil {
+		if _, err := CheckCapacity(s, maps.Values(all)); err != nil {
 			return Setting{}, err
 		}
 	}

@@ -40,8 +40,9 @@ func SuccessorSetting(stored Setting, ok bool, s Setting, expected, floor uint64
 	return next, nil
 }
 
-// CheckCapacity returns ErrTooMany unless s may be created. stored has all settings of its kind, including tombstones.
-func CheckCapacity(s Setting, stored iter.Seq[Setting]) error {
+// CheckCapacity returns how many settings may be created, beginning with s, or ErrTooMany if none may. stored has all settings of its
+// kind, including tombstones.
+func CheckCapacity(s Setting, stored iter.Seq[Setting]) (spare int, _ error) {
 	kind, existing, otherNames := s.Kind(), 0, 0
 	for other := range stored {
 		if other.Name() == s.Name() {
@@ -53,11 +54,11 @@ func CheckCapacity(s Setting, stored iter.Seq[Setting]) error {
 	}
 	switch {
 	case existing >= MaxSettings:
-		return fmt.Errorf("%w: a cluster can have at most %d %ss; delete unused ones", ErrTooMany, MaxSettings, kind)
+		return 0, fmt.Errorf("%w: a cluster can have at most %d %ss; delete unused ones", ErrTooMany, MaxSettings, kind)
 	case otherNames >= maxSettingNames:
-		return fmt.Errorf("%w: a cluster remembers at most %d names of %ss; reuse that of a deleted one", ErrTooMany, maxSettingNames, kind)
+		return 0, fmt.Errorf("%w: a cluster remembers at most %d names of %ss; reuse that of a deleted one", ErrTooMany, maxSettingNames, kind)
 	}
-	return nil
+	return min(MaxSettings-existing, maxSettingNames-otherNames), nil
 }
 
 // ValidateSetting checks the argument of PutSetting.

@@ -14,7 +14,11 @@ func TestTheNumberOfTombstonesIsBounded(t *testing.T) {
 	for i := range stored {
 		stored[i] = Setting{Rule: &storagev1.PauseRule{Id: fmt.Sprint(i), Version: 2, Deleted: true}}
 	}
-	must(t, CheckCapacity(rule("new"), slices.Values(stored[1:])))
-	wantError(t, CheckCapacity(rule("new"), slices.Values(stored)), ErrTooMany)
-	must(t, CheckCapacity(rule("7"), slices.Values(stored)))
+	if spare, err := CheckCapacity(rule("new"), slices.Values(stored[1:])); err != nil || spare != 1 {
+		t.Errorf("%d more fit beside all but one: %v", spare, err)
+	}
+	_, err := CheckCapacity(rule("new"), slices.Values(stored))
+	wantError(t, err, ErrTooMany)
+	_, err = CheckCapacity(rule("7"), slices.Values(stored))
+	must(t, err)
 }

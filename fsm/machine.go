@@ -243,9 +243,6 @@ func (m *Machine) raiseLevel(c *storagev1.RaiseLevel) result.Result {
 	if !m.tx.HasJobFeatures() && c.Level >= bound.JobFeaturesLevel && m.tx.Meta.DeadTotal > m.tx.Meta.Dead {
 		m.tx.Meta.PurgedToMs = m.tx.Meta.ClockMs // level 1 does not record purges in jobs
 	}
-	if c.Level > m.tx.Meta.Level {
-		m.tx.Effects.SettingsChanged = true
-	}
 	rows.RaiseLevel(m.tx.Meta, c.Level)
 	m.tx.IndexOlderJobs(0) // the index of a shard without jobs is complete at once
 	return result.Result{}

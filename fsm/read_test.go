@@ -238,7 +238,7 @@ func TestEffects(t *testing.T) {
 	if fx := do("claim worker=w"); len(fx.Unready) != 1 {
 		t.Errorf("claim of a paused job: %+v", fx)
 	}
-	if fx := do("queue name=q version=3 paused"); !fx.SettingsChanged {
+	if fx := do("queue name=q version=3 paused"); !slices.Equal(fx.Settings, []result.SettingRef{{Scope: keys.ScopeQueue, Name: "q"}}) {
 		t.Errorf("queue: %+v", fx)
 	}
 	if fx := do("start-task id=pg kind=purge queue=q"); !fx.TasksStarted {

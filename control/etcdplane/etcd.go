@@ -60,6 +60,7 @@ type Etcd struct {
 	log      *slog.Logger
 	session  session
 	election election
+	spare    spareCapacity
 }
 
 // connection is an Etcd's current way to reach the members.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -28,7 +29,7 @@ func (p *Etcd) PutSetting(ctx context.Context, s control.Setting, expected uint6
 func (p *Etcd) putSetting(ctx context.Context, s control.Setting, expected uint64) (control.Setting, error) {
 	key := settingPrefix(s.Kind()) + s.Name()
 	for range control.CASAttempts {
-		stored, revision, err := p.readSetting(ctx, s.Kind(), s.Name())
+		stored, revision, current, err := p.readSetting(ctx, s.Kind(), s.Name())
 		if err != nil {
 			return control.Setting{}, err
 		}
@@ -41,7 +42,7 @@ func (p *Etcd) putSetting(ctx context.Context, s control.Setting, expected uint6
 			return control.Setting{}, err
 		}
 		if expected == 0 {
-			if err := p.checkCapacity(ctx, s); err != nil {
+			if err := p.checkCapacity(ctx, s, current); err != nil {
 				return control.Setting{}, err
 			}
 		}
@@ -63,40 +64,71 @@ func (p *Etcd) putSetting(ctx context.Context, s control.Setting, expected uint6
 	return control.Setting{}, control.Unavailable(control.ErrContention)
 }
 
-// readSetting returns a setting and its etcd revision, which is 0 if it does not exist.
-func (p *Etcd) readSetting(ctx context.Context, kind control.SettingKind, name string) (control.Setting, int64, error) {
+// readSetting returns a setting, its etcd revision, which is 0 if it does not exist, and etcd's current revision.
+func (p *Etcd) readSetting(ctx context.Context, kind control.SettingKind, name string) (s control.Setting, revision, current int64, _ error) {
 	response, err := p.client().Get(ctx, settingPrefix(kind)+name)
 	if err != nil {
-		return control.Setting{}, 0, control.Unavailable(err)
+		return control.Setting{}, 0, 0, control.Unavailable(err)
 	}
-	if len(response.Kvs) == 0 {
-		return control.Setting{}, 0, nil
+	if len(response.Kvs) > 0 {
+		s, err = control.UnmarshalSetting(kind, name, response.Kvs[0].Value)
 	}
-	s, err := control.UnmarshalSetting(kind, name, response.Kvs[0].Value)
-	return s, response.Kvs[0].ModRevision, err
+	return s, modRevision(response.Kvs), response.Header.Revision, err
 }
 
-// CheckCapacity enforces MaxSettings. It is not in the same transaction as the write, so concurrent creations can each
-// exceed the limit by one.
-func (p *Etcd) checkCapacity(ctx context.Context, s control.Setting) error {
+// spareCapacity remembers, by kind, the range of etcd revisions in which a setting can be created without a count of the others.
+type spareCapacity struct {
+	mu     sync.Mutex
+	byKind map[control.SettingKind]revisionRange
+}
+
+type revisionRange struct{ from, before int64 }
+
+func (c *spareCapacity) has(kind control.SettingKind, revision int64) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r := c.byKind[kind]
+	return r.from <= revision && revision < r.before
+}
+
+// set records how many settings could be created at a revision. No later revision adds more than settingsPerTxn.
+func (c *spareCapacity) set(kind control.SettingKind, revision int64, spare int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.byKind == nil {
+		c.byKind = map[control.SettingKind]revisionRange{}
+	}
+	c.byKind[kind] = revisionRange{revision, revision + int64(spare/settingsPerTxn)}
+}
+
+// checkCapacity enforces MaxSettings at etcd's current revision. It is not in the same transaction as the write, so concurrent creations
+// can each exceed the limit by one.
+func (p *Etcd) checkCapacity(ctx context.Context, s control.Setting, revision int64) error {
+	if p.spare.has(s.Kind(), revision) {
+		return nil
+	}
 	response, err := p.client().Get(ctx, settingPrefix(s.Kind()), clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err != nil {
 		return control.Unavailable(err)
 	}
-	if response.Count < control.MaxSettings {
-		return nil
+	spare := control.MaxSettings - int(response.Count)
+	if spare <= 0 {
+		stored, err := p.ListSettings(ctx, s.Kind()) // only its value marks a tombstone
+		if err != nil {
+			return err
+		}
+		if spare, err = control.CheckCapacity(s, slices.Values(stored)); err != nil {
+			return err
+		}
 	}
-	stored, err := p.ListSettings(ctx, s.Kind()) // only its value marks a tombstone
-	if err != nil {
-		return err
-	}
-	return control.CheckCapacity(s, slices.Values(stored))
+	p.spare.set(s.Kind(), response.Header.Revision, spare)
+	return nil
 }
 
 func (p *Etcd) GetSetting(ctx context.Context, kind control.SettingKind, name string) (control.Setting, bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	s, revision, err := p.readSetting(ctx, kind, name)
+	s, revision, _, err := p.readSetting(ctx, kind, name)
 	if err != nil {
 		return control.Setting{}, false, fmt.Errorf("get %s %q: %w", kind, name, err)
 	}

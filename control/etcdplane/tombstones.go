@@ -13,7 +13,7 @@ import (
 func (p *Etcd) ReissueSetting(ctx context.Context, s control.Setting, floor uint64) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	stored, revision, err := p.readSetting(ctx, s.Kind(), s.Name())
+	stored, revision, _, err := p.readSetting(ctx, s.Kind(), s.Name())
 	if err != nil || revision == 0 || stored.Version() != s.Version() || stored.Version() > floor {
 		return false, err
 	}
@@ -36,7 +36,7 @@ func (p *Etcd) ReissueSetting(ctx context.Context, s control.Setting, floor uint
 func (p *Etcd) RemoveTombstone(ctx context.Context, s control.Setting) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	stored, revision, err := p.readSetting(ctx, s.Kind(), s.Name())
+	stored, revision, _, err := p.readSetting(ctx, s.Kind(), s.Name())
 	if err != nil || !stored.Deleted() || stored.Version() != s.Version() {
 		return err
 	}

@@ -197,9 +197,6 @@ func (c *checker) run(maxHashes int) {
 		{keys.KindExtended, c.extendedRow()},
 	} {
 		c.each(kind.kind, kind.check)
-		if kind.kind == keys.KindSettings {
-			c.settings.IndexRules()
-		}
 	}
 	c.checkOrphanBlobs()
 	c.events()

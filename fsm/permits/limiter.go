@@ -61,13 +61,7 @@ func (lim *Limiter) Load(r rows.Reader) {
 
 // SettingsChanged recomputes whether any limits exist, after a change of settings.
 func (lim *Limiter) SettingsChanged() {
-	lim.any = false
-	for _, q := range lim.Settings.Queues {
-		lim.any = lim.any || settings.QueueLimits(q) != nil
-	}
-	for _, t := range lim.Settings.Tenants {
-		lim.any = lim.any || settings.TenantLimits(t) != nil
-	}
+	lim.any = lim.Settings.HasLimits()
 	if !lim.any {
 		lim.leaseCounts = nil
 	}
@@ -176,7 +170,6 @@ func (lim *Limiter) Forget(of storagev1.LimitOf, name string) {
 		delete(lim.shares, n)
 		delete(lim.used, n)
 		lim.Tx.Delete(keys.Permits(of, name))
-		lim.Tx.Effects.SettingsChanged = true // the dispatcher drops its copy
 	}
 }
 
@@ -296,10 +289,9 @@ func Scan(r rows.Reader, fn func(result.PermitRef) bool) {
 	})
 }
 
-// ScanKeyBuckets calls fn for the token bucket of each fairness key until it returns
-// false.
-func ScanKeyBuckets(r rows.Reader, fn func(result.KeyBucketRef) bool) {
-	rows.ScanPrefix(r, []byte{keys.KindPermit, keys.PermitBucket}, func(key, value []byte) bool {
+// ScanKeyBuckets calls fn for the token bucket of each fairness key of a queue until it returns false.
+func ScanKeyBuckets(r rows.Reader, queue string, fn func(result.KeyBucketRef) bool) {
+	rows.ScanPrefix(r, keys.AppendName([]byte{keys.KindPermit, keys.PermitBucket}, queue), func(key, value []byte) bool {
 		k := keys.Read(key, keys.KindPermit)
 		k.Byte()
 		ref := result.KeyBucketRef{Queue: k.Name(), Tenant: k.Name(), Key: k.Name(), Bucket: &storagev1.Bucket{}}

@@ -182,12 +182,22 @@ func (m meteredState) DeleteRange(start, end []byte) {
 // be a snapshot. keepGoing is called periodically and stops the scan by returning false.
 // The result is nil if there is nothing to count or the scan was stopped.
 func UsageBefore(r rows.Reader, keepGoing func() bool) *storagev1.CountUsage {
+	var metered []string
+	rows.ScanUsage(r, func(tenant string, _ *storagev1.Usage) { metered = append(metered, tenant) })
+	return UsageBeforeOf(r, metered, keepGoing)
+}
+
+// UsageBeforeOf is UsageBefore for some tenants. It does not read the usage rows of the others.
+func UsageBeforeOf(r rows.Reader, tenants []string, keepGoing func() bool) *storagev1.CountUsage {
 	lack := map[string]*storagev1.Usage{}
-	rows.ScanUsage(r, func(tenant string, u *storagev1.Usage) {
-		if !u.Counted && len(lack) < bound.MaxBatch {
+	for _, tenant := range tenants {
+		if u := rows.Get[storagev1.Usage](r, keys.Usage(tenant)); u != nil && !u.Counted {
 			lack[tenant] = u
 		}
-	})
+		if len(lack) == bound.MaxBatch {
+			break
+		}
+	}
 	counted := rows.MeasureUsage(r, lack, keepGoing)
 	if counted == nil {
 		return nil

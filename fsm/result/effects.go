@@ -55,8 +55,8 @@ type Effects struct {
 	Expand []keys.JobRef
 	// ExpandPhasesMS has the phase under which each job of Expand is stored.
 	ExpandPhasesMS []int64
-	// SettingsChanged says that a queue's or tenant's settings were replaced, that a pause of one is over, or that the level rose.
-	SettingsChanged bool
+	// Settings names the queues, tenants and pause rules whose settings were replaced, whose pause is over, or whose permits were removed.
+	Settings []SettingRef
 	// Permits are the shard's shares of limits that changed or were used. KeyBuckets
 	// are the same for fairness keys.
 	Permits    []PermitRef
@@ -101,6 +101,12 @@ type LeaseRef struct {
 	Tenant      string
 	FairnessKey string
 	Worker      string
+}
+
+// SettingRef names the settings of a queue or tenant, or a pause rule. Scope is as in keys.Settings.
+type SettingRef struct {
+	Scope byte
+	Name  string
 }
 
 // PermitRef is a shard's share of a queue's or tenant's limits. Permits is immutable.

@@ -13,9 +13,9 @@ package settings
 
 import (
 	"fmt"
-	"maps"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/fsm/filters"
@@ -34,7 +34,9 @@ type Cache struct {
 	Rules   map[string]*storagev1.PauseRule
 	// ExactQueues counts the queues that have or had exact_key_limits.
 	ExactQueues int
-	// holding are the pause rules that are in effect.
+	// limited counts the queues and tenants that have limits.
+	limited int
+	// holding are the pause rules that are in effect, in id order.
 	holding []*storagev1.PauseRule
 }
 
@@ -49,6 +51,9 @@ func (c *Cache) Limits(of storagev1.LimitOf, name string) *storagev1.Limits {
 		return nil
 	}
 }
+
+// HasLimits reports whether any queue or tenant has limits.
+func (c *Cache) HasLimits() bool { return c.limited > 0 }
 
 // Retry returns the retry policy of a template's queue at a level, or nil. t may be nil.
 func (c *Cache) Retry(t *storagev1.Template, level uint32) *storagev1.RetryPolicy {
@@ -75,7 +80,6 @@ func (c *Cache) Load(r rows.Reader) {
 		c.Put(name, s)
 		return true
 	})
-	c.IndexRules()
 }
 
 // Get returns the cached row of a queue, tenant or rule. It is empty if there is none.
@@ -90,22 +94,28 @@ func (c *Cache) Get(of byte, name string) Row {
 	}
 }
 
-// Put caches a row. A rule takes effect with the next call of IndexRules.
+// Put caches a row.
 func (c *Cache) Put(name string, s Row) {
 	switch {
 	case s.Queue != nil:
-		hadExactKeys := c.Queues[name].GetExactKeyChanges() > 0
-		if c.Queues[name] = s.Queue; hadExactKeys {
-			c.ExactQueues--
-		}
-		if s.Queue.ExactKeyChanges > 0 {
-			c.ExactQueues++
-		}
+		old := c.Queues[name]
+		c.Queues[name] = s.Queue
+		c.ExactQueues += countIf(s.Queue.ExactKeyChanges > 0) - countIf(old.GetExactKeyChanges() > 0)
+		c.limited += countIf(QueueLimits(s.Queue) != nil) - countIf(QueueLimits(old) != nil)
 	case s.Tenant != nil:
+		c.limited += countIf(TenantLimits(s.Tenant) != nil) - countIf(TenantLimits(c.Tenants[name]) != nil)
 		c.Tenants[name] = s.Tenant
 	default:
 		c.Rules[name] = s.Rule
+		c.indexRule(s.Rule)
 	}
+}
+
+func countIf(is bool) int {
+	if is {
+		return 1
+	}
+	return 0
 }
 
 // Forget removes a tombstone. A queue must never have had exact_key_limits.
@@ -133,13 +143,14 @@ func (c *Cache) PutCopy(s Row) (key, value []byte) {
 	return key, value
 }
 
-// IndexRules recomputes the rules that are in effect, in id order.
-func (c *Cache) IndexRules() {
-	c.holding = c.holding[:0]
-	for _, id := range slices.Sorted(maps.Keys(c.Rules)) {
-		if r := c.Rules[id]; RulePauses(r) {
-			c.holding = append(c.holding, r)
-		}
+// indexRule records whether a rule is in effect.
+func (c *Cache) indexRule(r *storagev1.PauseRule) {
+	i, found := slices.BinarySearchFunc(c.holding, r.Id, func(h *storagev1.PauseRule, id string) int { return strings.Compare(h.Id, id) })
+	if found {
+		c.holding = slices.Delete(c.holding, i, i+1)
+	}
+	if RulePauses(r) {
+		c.holding = slices.Insert(c.holding, i, r)
 	}
 }
 

@@ -181,3 +181,28 @@ func TestTheCostsOfABacklogWithManyFlows(t *testing.T) {
 		})
 	}
 }
+
+func TestAChangeOfSettingsReadsOnlyItsOwnRows(t *testing.T) {
+	n := newCountingNode(t, dispatch.Config{})
+	put := func(name string, version uint64) {
+		limits := &storagev1.Limits{Era: version, Concurrency: uint32(version)}
+		for _, cmd := range []*storagev1.Command{
+			{PutQueue: &storagev1.QueueSettings{Name: name, Version: version, Limits: limits}},
+			{PutTenant: &storagev1.TenantSettings{Name: name, Version: version, Weight: 1 + uint32(version)}},
+		} {
+			n.Propose(0, cmd, func(result.Result, error) {})
+		}
+	}
+	for i := range 200 {
+		put(fmt.Sprint("n", i), 1)
+	}
+	n.step()
+	n.step()
+	n.costs = costs{}
+	put("n7", 2)
+	n.step()
+	n.step()
+	if n.costs.pointReads > 8 || n.costs.seeks > 0 {
+		t.Errorf("changing a queue and a tenant cost %+v", n.costs)
+	}
+}

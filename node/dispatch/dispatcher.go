@@ -73,6 +73,8 @@ type shard struct {
 
 	// loadingTimers means that the loader has been asked for more timers.
 	loadingTimers bool
+	// changedSettings names the settings that the loader has yet to read again.
+	changedSettings []result.SettingRef
 	// lowWaterMS is that of the last entry's effects, and deferredAt is when an advance last recorded a backlog.
 	lowWaterMS int64
 	deferredAt time.Time
@@ -181,8 +183,8 @@ func (d *Dispatcher) Applied(id uint32, effects *result.Effects) {
 		d.ready.Limiter.LeaseEnded(sh.index, &effects.Ended[i])
 	}
 	d.ready.Limiter.ApplyPermits(sh.index, effects, nowMS)
-	if effects.SettingsChanged && !slices.Contains(d.loader.pending.settings, sh) {
-		d.loader.pending.settings = append(d.loader.pending.settings, sh)
+	if len(effects.Settings) > 0 {
+		d.loader.requestSettings(sh, effects.Settings)
 		signal(d.wakeLoader)
 	}
 	if wake || len(effects.Ready) > 0 && d.polls.NeedsPlan() {

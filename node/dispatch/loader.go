@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
@@ -78,8 +79,9 @@ func (ld *loader) nextLoad() func(context.Context) error {
 		return func(ctx context.Context) error { return ld.loadShard(ctx, sh) }
 	case len(j.settings) > 0:
 		sh := shift(&j.settings)
-		j.loadingSettings = true
-		return func(context.Context) error { return ld.loadSettings(sh) }
+		changed := sh.changedSettings
+		sh.changedSettings, j.loadingSettings = nil, true
+		return func(context.Context) error { return ld.loadChangedSettings(sh, changed) }
 	case len(j.timers) > 0 && (j.run >= longRun || !ld.ready.Loader.HasLoads()):
 		j.run = 0
 		sh := shift(&j.timers)
@@ -203,7 +205,7 @@ func readError(what string, shard uint32, rows Rows, err error) error {
 	return nil
 }
 
-// loadSettings reads and applies the settings of queues and tenants.
+// loadSettings reads and applies all settings of queues and tenants.
 func (ld *loader) loadSettings(sh *shard) error {
 	rows := ld.host.Rows(sh.id)
 	loaded, err := ready.ReadSettings(rows)
@@ -212,9 +214,33 @@ func (ld *loader) loadSettings(sh *shard) error {
 	}
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
-	ld.pending.loadingSettings = false
 	if !sh.dropped {
 		ld.ready.SetSettings(sh.index, loaded)
+		signal(ld.wakePlanner)
+	}
+	return nil
+}
+
+// requestSettings queues the shard for a load of the settings that an entry has changed.
+func (ld *loader) requestSettings(sh *shard, changed []result.SettingRef) {
+	if len(sh.changedSettings) == 0 {
+		ld.pending.settings = append(ld.pending.settings, sh)
+	}
+	sh.changedSettings = append(sh.changedSettings, changed...)
+}
+
+// loadChangedSettings reads and applies the named settings.
+func (ld *loader) loadChangedSettings(sh *shard, changed []result.SettingRef) error {
+	rows := ld.host.Rows(sh.id)
+	changes, err := ready.ReadChanges(rows, changed)
+	if err = readError("settings", sh.id, rows, err); err != nil {
+		return err
+	}
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
+	ld.pending.loadingSettings = false
+	if !sh.dropped {
+		ld.ready.ChangeSettings(sh.index, changes)
 		signal(ld.wakePlanner)
 	}
 	return nil

@@ -1,6 +1,8 @@
 package admin
 
 import (
+	"strings"
+
 	"github.com/carillon-scheduler/carillon/fsm/bound"
 	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/fsm/result"
@@ -26,12 +28,12 @@ func (w *SettingsWriter) Forget(c *storagev1.ForgetSettings) result.Result {
 	for _, q := range c.Queues {
 		// Retried creates need the count of changes to find their receipts. See settings.ExactKeys.Redirect.
 		if old := w.Settings.Queues[q.Name]; old.GetExactKeyChanges() == 0 && w.forget(keys.ScopeQueue, q.Name, q.Version, old) {
-			w.Permits.Forget(storagev1.LimitOf_LIMIT_OF_QUEUE, q.Name)
+			w.forgetPermits(storagev1.LimitOf_LIMIT_OF_QUEUE, keys.ScopeQueue, q.Name)
 		}
 	}
 	for _, t := range c.Tenants {
 		if w.forget(keys.ScopeTenant, t.Name, t.Version, w.Settings.Tenants[t.Name]) {
-			w.Permits.Forget(storagev1.LimitOf_LIMIT_OF_TENANT, t.Name)
+			w.forgetPermits(storagev1.LimitOf_LIMIT_OF_TENANT, keys.ScopeTenant, t.Name)
 		}
 	}
 	for _, r := range c.Rules {
@@ -50,6 +52,12 @@ func (w *SettingsWriter) forget(scope byte, name string, version uint64, old sto
 	w.Settings.Forget(scope, name)
 	w.Tx.Delete(keys.Settings(scope, name))
 	return true
+}
+
+// forgetPermits removes the permits of a limit, and makes the dispatcher drop its copy.
+func (w *SettingsWriter) forgetPermits(of storagev1.LimitOf, scope byte, name string) {
+	w.Permits.Forget(of, name)
+	w.Tx.Effects.Settings = append(w.Tx.Effects.Settings, result.SettingRef{Scope: scope, Name: strings.Clone(name)})
 }
 
 // mayBeForgotten reports whether a removed tombstone may have superseded a version.

@@ -104,12 +104,11 @@ func (w *SettingsWriter) PutPauseRule(r *storagev1.PauseRule) result.Result {
 		return result.Result{}
 	}
 	w.Tx.Set(w.Settings.PutCopy(settings.Row{Rule: r}))
-	w.Settings.IndexRules()
 	before, after := settings.PauseOfRule(old), settings.PauseOfRule(w.Settings.Rules[r.Id])
 	if before.Holds && after.Holds {
 		// The rule was deleted and recreated, and the shard sees both changes at once.
 		// Release what only the old rule stopped.
-		w.pauseChanged(before, settings.Pause{Resume: before.Resume})
+		w.pauseChanged(before, settings.Pause{Scope: before.Scope, Name: before.Name, Resume: before.Resume})
 		before.Holds = false
 	}
 	return w.pauseChanged(before, after)
@@ -118,7 +117,7 @@ func (w *SettingsWriter) PutPauseRule(r *storagev1.PauseRule) result.Result {
 // pauseChanged applies the consequences of a changed settings row. It updates the
 // pause's end timer and, if the pause has ended, starts a release task.
 func (w *SettingsWriter) pauseChanged(before, after settings.Pause) result.Result {
-	w.Tx.Effects.SettingsChanged = true
+	w.Tx.Effects.Settings = append(w.Tx.Effects.Settings, result.SettingRef{Scope: after.Scope, Name: after.Name})
 	if key := before.TimerKey(); key != nil {
 		w.Timers.Drop(key)
 	}
@@ -152,7 +151,7 @@ func (w *SettingsWriter) FirePauseEnd(t *txn.DueTimer) {
 	s.StoredPause().Over = true
 	w.Tx.Set(keys.Settings(t.Scope, t.Name), s.Encode())
 	if t.Scope == keys.ScopeRule {
-		w.Settings.IndexRules()
+		w.Settings.Put(before.Name, s)
 	}
 	w.pauseChanged(before, s.Pause())
 }

@@ -9,6 +9,9 @@ import (
 	"maps"
 	"math"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/fsm/permits"
 	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/fsm/rows"
@@ -42,17 +45,39 @@ func newStored(limits map[Name]*storagev1.Limits) Stored {
 }
 
 // Read returns the given limits together with the shard's permits and the token buckets of its fairness keys.
-func Read(rows rows.Reader, limits map[Name]*storagev1.Limits) Stored {
+func Read(r rows.Reader, limits map[Name]*storagev1.Limits) Stored {
 	s := newStored(limits)
-	permits.Scan(rows, func(p result.PermitRef) bool {
+	permits.Scan(r, func(p result.PermitRef) bool {
 		s.permits[Name{p.Of, p.Name}] = p.Permits
 		return true
 	})
-	permits.ScanKeyBuckets(rows, func(b result.KeyBucketRef) bool {
-		s.buckets[Key{b.Queue, b.Tenant, b.Key}] = b.Bucket
-		return true
-	})
+	s.readBuckets(r)
 	return s
+}
+
+// ReadSome is Read for some queues and tenants. limits has those of them that have any.
+func ReadSome(r rows.Reader, names []Name, limits map[Name]*storagev1.Limits) Stored {
+	s := newStored(limits)
+	for _, n := range names {
+		if p := rows.Get[storagev1.Permits](r, keys.Permits(n.Of, n.Name)); p != nil {
+			s.permits[n] = p
+		}
+	}
+	s.readBuckets(r)
+	return s
+}
+
+// readBuckets reads the token buckets of the queues that limit the rate of each fairness key.
+func (s *Stored) readBuckets(r rows.Reader) {
+	for n, l := range s.limits {
+		if l.KeyRate == nil {
+			continue
+		}
+		permits.ScanKeyBuckets(r, n.Name, func(b result.KeyBucketRef) bool {
+			s.buckets[Key{b.Queue, b.Tenant, b.Key}] = b.Bucket
+			return true
+		})
+	}
 }
 
 // Shard mirrors a shard's limit state, so that the dispatcher does not offer executions that the state machine would skip.
@@ -85,12 +110,36 @@ func addTo[K comparable](counts map[K]int, name K, by int) {
 	}
 }
 
-// Load replaces the limits and merges in the rest. Values that came from applied entries are never older, so they are kept.
+// Load replaces the limits and merges in the rest.
 func (sh *Shard) Load(s Stored) {
 	sh.limits = s.limits
 	clear(sh.missed)
-	// If a limit was created after s was read, another Load follows and restores its permits.
-	maps.DeleteFunc(sh.permits, func(n Name, _ *storagev1.Permits) bool { return s.limits[n] == nil && s.permits[n] == nil })
+	sh.merge(s)
+}
+
+// LoadSome is Load for the result of ReadSome. It reports whether any limits have changed.
+func (sh *Shard) LoadSome(names []Name, s Stored) (changed bool) {
+	for _, n := range names {
+		l := s.limits[n]
+		changed = changed || !proto.Equal(l, sh.limits[n])
+		if l != nil {
+			sh.limits[n] = l
+			continue
+		}
+		delete(sh.limits, n)
+		if s.permits[n] == nil { // if a limit was created after s was read, another load follows and restores its permits
+			delete(sh.permits, n)
+		}
+	}
+	if changed {
+		clear(sh.missed)
+	}
+	sh.merge(s)
+	return changed
+}
+
+// merge adds permits and buckets. Values that came from applied entries are never older, so they are kept.
+func (sh *Shard) merge(s Stored) {
 	for name, p := range s.permits {
 		if sh.permits[name] == nil {
 			sh.permits[name] = p

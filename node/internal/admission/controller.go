@@ -99,7 +99,7 @@ func newQuotas(local *hosted.Shards, clustered bool) *quotas {
 		},
 		dueTimers: func(tenant string) int64 { return local.Dispatcher.Due().TimersOf(tenant) },
 		unread:    map[uint32]uint64{}, led: map[uint32]map[string]result.UsageRef{}, reported: map[string]map[string]*reportedUsage{},
-		taken: map[string]*reservation{},
+		taken: map[string]*reservation{}, maybeUncounted: map[shardTenant]bool{},
 	}
 	q.partial.Store(!clustered)
 	q.awaitingPeers.Store(clustered)
@@ -136,19 +136,18 @@ func (c *Controller) shedState() (messages [][]byte, empty bool, err error) {
 // Established is called on the replica loop when this node begins to serve a shard.
 func (c *Controller) Established(shard uint32, epoch uint64) {
 	c.quotas.established(shard, epoch)
-	c.pressure.settingsChanged.Store(true)
+	c.pressure.boundsUnknown.Store(true)
 }
 
 // Applied is called on the replica loop for each log entry of a shard that this node leads.
 func (c *Controller) Applied(shard uint32, effects *result.Effects) {
-	if effects.SettingsChanged {
-		c.pressure.settingsChanged.Store(true)
-	}
+	c.pressure.settingsChanged(effects.Settings)
 	c.quotas.applied(shard, effects.Usage)
 }
 
 // SteppedDown is called on the replica loop when this node no longer leads a shard.
 func (c *Controller) SteppedDown(shard uint32) {
+	c.pressure.boundsUnknown.Store(true) // they may have been read from this shard while it lagged
 	if split := rows.SealOf(store.NewReader(c.Local.Engine, shard)); split != nil {
 		c.quotas.sealed(split)
 		return

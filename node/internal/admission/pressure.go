@@ -9,7 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/fsm/keys"
 	"github.com/carillon-scheduler/carillon/fsm/query"
+	"github.com/carillon-scheduler/carillon/fsm/result"
 	"github.com/carillon-scheduler/carillon/fsm/rows"
 	"github.com/carillon-scheduler/carillon/fsm/settings"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
@@ -85,10 +87,11 @@ type pressure struct {
 	// byStore has the latest report of each store that sheds load. It is guarded by mu.
 	byStore map[string]reportedLevels
 
-	// bounds has, by queue, the backlog age in milliseconds at which shedding begins. Only the gossip loop uses it, and reads it
-	// again after settingsChanged has been set.
-	settingsChanged atomic.Bool
-	bounds          map[string]int64
+	// bounds has, by queue, the backlog age in milliseconds at which shedding begins. Only the gossip loop uses it. It reads all queues
+	// again after boundsUnknown has been set, and otherwise those in changedQueues, which is guarded by mu.
+	bounds        map[string]int64
+	boundsUnknown atomic.Bool
+	changedQueues map[string]bool
 }
 
 // reportedLevels is a node's report and the time at which it expires.
@@ -98,8 +101,8 @@ type reportedLevels struct {
 }
 
 func newPressure() *pressure {
-	p := &pressure{byStore: map[string]reportedLevels{}}
-	p.settingsChanged.Store(true)
+	p := &pressure{byStore: map[string]reportedLevels{}, changedQueues: map[string]bool{}}
+	p.boundsUnknown.Store(true)
 	return p
 }
 
@@ -154,31 +157,47 @@ func refusedByAge(ageMS, boundMS int64) (n int) {
 	return n
 }
 
-// readBounds reloads p.bounds if the settings may have changed. Any shard will do, because all have the same settings. After an
-// error, the next call tries again.
-func (p *pressure) readBounds(r dispatch.Rows) error {
-	if !p.settingsChanged.Swap(false) {
-		return nil
+// settingsChanged records the queues whose bounds may have changed.
+func (p *pressure) settingsChanged(changed []result.SettingRef) {
+	for _, ref := range changed {
+		if ref.Scope == keys.ScopeQueue {
+			p.mu.Lock()
+			p.changedQueues[ref.Name] = true
+			p.mu.Unlock()
+		}
 	}
-	var bounds map[string]int64
-	corrupt := shard.CatchCorrupt(func() { bounds = shedBounds(r) })
-	if err := cmp.Or(r.Err(), corrupt); err != nil {
-		p.settingsChanged.Store(true)
-		return err
-	}
-	p.bounds = bounds
-	return nil
 }
 
-// shedBounds returns the maximum backlog age in milliseconds of each queue that has one.
-func shedBounds(r rows.Reader) map[string]int64 {
-	bounds := map[string]int64{}
-	settings.ScanQueues(r, func(q *storagev1.QueueSettings) {
-		if q.ShedAfterMs > 0 && !q.Deleted {
-			bounds[q.Name] = q.ShedAfterMs
+// readBounds brings p.bounds up to date. Any shard will do, because all get the same settings. After an error, the next call tries again.
+func (p *pressure) readBounds(r dispatch.Rows) error {
+	p.mu.Lock()
+	changed := p.changedQueues
+	p.changedQueues = map[string]bool{}
+	p.mu.Unlock()
+	corrupt := shard.CatchCorrupt(func() {
+		if p.boundsUnknown.Swap(false) {
+			p.bounds = map[string]int64{}
+			settings.ScanQueues(r, func(q *storagev1.QueueSettings) { p.setBound(q.Name, q) })
+			return
+		}
+		for name := range changed {
+			p.setBound(name, settings.ReadQueue(r, name))
 		}
 	})
-	return bounds
+	err := cmp.Or(r.Err(), corrupt)
+	if err != nil {
+		p.boundsUnknown.Store(true)
+	}
+	return err
+}
+
+// setBound records a queue's maximum backlog age. q may be nil.
+func (p *pressure) setBound(name string, q *storagev1.QueueSettings) {
+	if q.GetShedAfterMs() > 0 && !q.Deleted {
+		p.bounds[name] = q.ShedAfterMs
+	} else {
+		delete(p.bounds, name)
+	}
 }
 
 // shedLevels measures the shed levels of the shards that this node leads.

@@ -11,6 +11,9 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/fsm/bound"
+	"github.com/carillon-scheduler/carillon/fsm/keys"
+	"github.com/carillon-scheduler/carillon/fsm/result"
+	"github.com/carillon-scheduler/carillon/fsm/settings"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
@@ -187,33 +190,60 @@ func (c *manualClock) Boot() int64 { return c.now.UnixNano() }
 
 // If the settings cannot be read because the shard has moved away, the next measurement reads them again.
 func TestBoundsAreReadAgain(t *testing.T) {
-	p := newPressure()
-	value, err := (&storagev1.QueueSettings{Name: "q", ShedAfterMs: 5000}).MarshalVT()
-	if err != nil {
-		t.Fatal(err)
-	}
-	rows := &settingsRows{err: store.ErrReplaced}
+	p, rows := newPressure(), &settingsRows{err: store.ErrReplaced}
 	if err := p.readBounds(rows); !errors.Is(err, store.ErrReplaced) {
 		t.Fatal(err)
 	}
-	rows.err, rows.values = nil, [][]byte{value}
+	rows.err = nil
+	rows.put(&storagev1.QueueSettings{Name: "q", ShedAfterMs: 5000})
 	if err := p.readBounds(rows); err != nil || p.bounds["q"] != 5000 {
 		t.Errorf("bounds %v, error %v", p.bounds, err)
 	}
 }
 
-// settingsRows are a shard's rows of queues.
+func TestOnlyTheBoundsOfChangedQueuesAreReadAgain(t *testing.T) {
+	p, rows := newPressure(), &settingsRows{}
+	for _, name := range []string{"a", "b", "c", "d"} {
+		rows.put(&storagev1.QueueSettings{Name: name, ShedAfterMs: 5000})
+	}
+	ok(t, p.readBounds(rows))
+	rows.put(&storagev1.QueueSettings{Name: "a", ShedAfterMs: 1000})
+	rows.put(&storagev1.QueueSettings{Name: "b", ShedAfterMs: 5000, Deleted: true})
+	p.settingsChanged([]result.SettingRef{
+		{Scope: keys.ScopeQueue, Name: "a"}, {Scope: keys.ScopeQueue, Name: "b"}, {Scope: keys.ScopeTenant, Name: "c"},
+	})
+	rows.reads = 0
+	ok(t, p.readBounds(rows))
+	if want := map[string]int64{"a": 1000, "c": 5000, "d": 5000}; !maps.Equal(p.bounds, want) || rows.reads != 2 {
+		t.Errorf("%d reads gave the bounds %v, want 2 and %v", rows.reads, p.bounds, want)
+	}
+}
+
+// settingsRows are a shard's rows of queues. It counts those that are read.
 type settingsRows struct {
-	values [][]byte
+	values map[string][]byte
+	reads  int
 	err    error
 }
 
-func (r *settingsRows) Get([]byte) ([]byte, bool) { return nil, false }
-func (r *settingsRows) Together(fn func())        { fn() }
-func (r *settingsRows) Err() error                { return r.err }
+func (r *settingsRows) put(q *storagev1.QueueSettings) {
+	if r.values == nil {
+		r.values = map[string][]byte{}
+	}
+	r.values[string(keys.Queue(q.Name))] = settings.Row{Queue: q}.Encode()
+}
+
+func (r *settingsRows) Get(key []byte) ([]byte, bool) {
+	r.reads++
+	value, ok := r.values[string(key)]
+	return value, ok
+}
+
+func (r *settingsRows) Together(fn func()) { fn() }
+func (r *settingsRows) Err() error         { return r.err }
 func (r *settingsRows) Scan(_, _ []byte, fn func(key, value []byte) bool) {
-	for _, value := range r.values {
-		if !fn(nil, value) {
+	for key, value := range r.values {
+		if r.reads++; !fn([]byte(key), value) {
 			return
 		}
 	}

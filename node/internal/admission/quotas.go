@@ -64,8 +64,15 @@ type quotas struct {
 	led      map[uint32]map[string]result.UsageRef
 	reported map[string]map[string]*reportedUsage
 	split    splitUsage
+	// maybeUncounted includes every entry of led whose earlier usage has not been counted yet.
+	maybeUncounted map[shardTenant]bool
 	// taken has the reservations by tenant.
 	taken map[string]*reservation
+}
+
+type shardTenant struct {
+	shard  uint32
+	tenant string
 }
 
 // reservation is the quota that a tenant's requests in flight have reserved.
@@ -223,6 +230,7 @@ func (q *quotas) learnLed(shard uint32, ref result.UsageRef) {
 	q.led[shard][ref.Tenant] = ref
 	q.split.learn(shard, ref)
 	if ref.Usage != nil && !ref.Usage.Counted {
+		q.maybeUncounted[shardTenant{shard, ref.Tenant}] = true
 		q.uncounted.Notify()
 	}
 }
@@ -435,18 +443,17 @@ func (q *quotas) metered(now time.Time) *clusterv1.MeteredTenants {
 	return list
 }
 
-// toCount returns the shards that this node leads in which some tenant's earlier usage has not been counted yet.
-func (q *quotas) toCount() (shards []uint32) {
+// toCount returns, for the shards that this node leads, the tenants whose earlier usage has not been counted yet.
+func (q *quotas) toCount() map[uint32][]string {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for shard, refs := range q.led {
-		for _, ref := range refs {
-			if ref.Usage != nil && !ref.Usage.Counted {
-				shards = append(shards, shard)
-				break
-			}
+	tenants := map[uint32][]string{}
+	for of := range q.maybeUncounted {
+		if u := q.led[of.shard][of.tenant].Usage; u != nil && !u.Counted {
+			tenants[of.shard] = append(tenants[of.shard], of.tenant)
+		} else {
+			delete(q.maybeUncounted, of)
 		}
 	}
-	slices.Sort(shards)
-	return shards
+	return tenants
 }

@@ -31,7 +31,8 @@ type quotaScene struct {
 func newQuotaScene() *quotaScene {
 	s := &quotaScene{rows: map[uint32][]result.UsageRef{}, now: time.Now()}
 	s.quotas = &quotas{
-		self: "here", uncounted: loop.NewSignal(), unread: map[uint32]uint64{}, led: map[uint32]map[string]result.UsageRef{},
+		maybeUncounted: map[shardTenant]bool{},
+		self:           "here", uncounted: loop.NewSignal(), unread: map[uint32]uint64{}, led: map[uint32]map[string]result.UsageRef{},
 		reported: map[string]map[string]*reportedUsage{}, taken: map[string]*reservation{},
 		read:      func(shard uint32) ([]result.UsageRef, error) { return s.rows[shard], s.fail },
 		dueTimers: func(string) int64 { return 0 },
@@ -196,12 +197,16 @@ func TestQuotaBeforeCounting(t *testing.T) {
 	default:
 		t.Error("nobody is asked to count")
 	}
-	if got := s.toCount(); !slices.Equal(got, []uint32{1}) {
+	if got := s.toCount(); len(got) != 1 || !slices.Equal(got[1], []string{has(0, 0, false).Tenant}) {
 		t.Errorf("shards to count are %v", got)
 	}
 	s.wantRoom(t, 4, "with one shard counted")
 	if told := s.metered(s.now).GetTenants(); len(told) != 1 || told[0].GetUsage().GetCounted() || told[0].GetUsage().GetPendingJobs() != 6 {
 		t.Errorf("told is %v", told)
+	}
+	s.applied(1, []result.UsageRef{has(1, 0, true)})
+	if got := s.toCount(); len(got)+len(s.maybeUncounted) > 0 {
+		t.Errorf("after the count, %v is still to be counted and %v to be checked", got, s.maybeUncounted)
 	}
 }
 

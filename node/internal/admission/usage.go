@@ -3,6 +3,7 @@ package admission
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -107,9 +108,9 @@ func goneSince(last, now []*clusterv1.MeteredTenant) (gone []*clusterv1.MeteredT
 // leads, and proposes the result.
 func (c *Controller) CountUsage(ctx context.Context) error {
 	for c.quotas.uncounted.Wait(ctx) {
-		for shards := c.quotas.toCount(); len(shards) > 0; shards = c.quotas.toCount() {
-			for _, shard := range shards {
-				if err := c.countShardUsage(ctx, shard); err != nil {
+		for tenants := c.quotas.toCount(); len(tenants) > 0; tenants = c.quotas.toCount() {
+			for _, shard := range slices.Sorted(maps.Keys(tenants)) {
+				if err := c.countShardUsage(ctx, shard, tenants[shard]); err != nil {
 					c.Logger.Debug("could not count the usage of tenants; will retry", "shard", shard, "error", err)
 				}
 			}
@@ -121,10 +122,10 @@ func (c *Controller) CountUsage(ctx context.Context) error {
 	return nil
 }
 
-func (c *Controller) countShardUsage(ctx context.Context, shard uint32) error {
+func (c *Controller) countShardUsage(ctx context.Context, shard uint32, tenants []string) error {
 	var count *storagev1.CountUsage
 	err := c.Local.Snapshot(shard, func(r rows.Reader) error {
-		count = permits.UsageBefore(r, func() bool { return ctx.Err() == nil })
+		count = permits.UsageBeforeOf(r, tenants, func() bool { return ctx.Err() == nil })
 		return nil
 	})
 	if err != nil || count == nil {

@@ -6,6 +6,7 @@
 package maintenance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,7 +37,8 @@ const settingsBatch = 200
 
 // Settings copies queue settings, tenant settings and pause rules from the control plane, which is their source of truth, into
 // the logs of the shards. It implements backend.QueueStore and backend.PauseStore. A write is proposed to every shard at once. In
-// addition, Run updates the shards that this node leads after a takeover and after any change in the control plane.
+// addition, Run checks that the shards that this node leads have each setting that changes in the control plane. It compares all settings
+// only after a takeover or a failure.
 type Settings struct {
 	// KeyLimits follows the control plane while Run is running.
 	KeyLimits KeyLimits
@@ -51,11 +53,13 @@ type Settings struct {
 
 	wake loop.Signal
 	mu   sync.Mutex
-	// led has the shards that this node leads, and behind those of them that may lack settings. Other shards are updated by their
+	// led has the shards that this node leads, and behind those of them that may lack any setting. Other shards are updated by their
 	// own leaders. Both are guarded by mu.
 	led, behind map[uint32]bool
 	// newlyLed, also guarded by mu, are the shards that restoreFromNewlyLed has yet to read.
 	newlyLed []uint32
+	// changed, also guarded by mu, has the settings that the watch has reported since the last update of the shards.
+	changed map[settingName]control.Setting
 }
 
 // NewSettings returns the settings of the cluster whose control plane is plane.
@@ -89,10 +93,15 @@ func (s *Settings) markStale(shards []uint32) {
 	s.wake.Notify()
 }
 
-// markAllStale schedules an update of every shard that this node leads, which may include children that its map lacks.
-func (s *Settings) markAllStale() {
+// markChanged schedules a check that the shards that this node leads have a setting.
+func (s *Settings) markChanged(one control.Setting) {
 	s.mu.Lock()
-	maps.Copy(s.behind, s.led)
+	if s.changed == nil {
+		s.changed = map[settingName]control.Setting{}
+	}
+	if one.Version() >= s.changed[nameOf(one)].Version() {
+		s.changed[nameOf(one)] = one
+	}
 	s.mu.Unlock()
 	s.wake.Notify()
 }
@@ -118,7 +127,7 @@ func (s *Settings) Run(parent context.Context) error {
 	group.Go(func() error {
 		return s.plane.WatchSettings(ctx, func(one control.Setting) {
 			s.KeyLimits.update(one.Queue)
-			s.markAllStale()
+			s.markChanged(one)
 		})
 	})
 	group.Go(func() error {
@@ -138,12 +147,24 @@ func (s *Settings) Run(parent context.Context) error {
 	return nil
 }
 
-// catchUp proposes the missing settings to each shard that is marked as stale. A change during the call marks the shards again.
+// catchUp proposes the missing settings to the shards that this node leads, which may include children that its map lacks. A change
+// during the call causes another.
 func (s *Settings) catchUp(ctx context.Context) error {
 	s.mu.Lock()
-	shards := slices.Sorted(maps.Keys(s.behind))
+	stale, changed := slices.Sorted(maps.Keys(s.behind)), slices.SortedFunc(maps.Values(s.changed), compareSettings)
+	current := slices.DeleteFunc(slices.Sorted(maps.Keys(s.led)), func(id uint32) bool { return s.behind[id] || len(changed) == 0 })
 	clear(s.behind)
+	s.changed = nil
 	s.mu.Unlock()
+	return errors.Join(s.updateStale(ctx, stale), s.updateEach(ctx, current, changed))
+}
+
+func compareSettings(a, b control.Setting) int {
+	return cmp.Or(cmp.Compare(a.Kind(), b.Kind()), cmp.Compare(a.Name(), b.Name()))
+}
+
+// updateStale compares all settings with those of the shards.
+func (s *Settings) updateStale(ctx context.Context, shards []uint32) error {
 	if len(shards) == 0 {
 		return nil
 	}
@@ -156,9 +177,14 @@ func (s *Settings) catchUp(ctx context.Context) error {
 		s.markStale(shards)
 		return err
 	}
+	return s.updateEach(ctx, shards, all)
+}
+
+// updateEach updates the shards with some settings, and marks those as stale for which that fails.
+func (s *Settings) updateEach(ctx context.Context, shards []uint32, some []control.Setting) error {
 	var errs []error
 	for _, id := range shards {
-		if err := s.update(ctx, id, all); err != nil && !shard.IsRetired(err) { // children are updated when they are established
+		if err := s.update(ctx, id, some); err != nil && !shard.IsRetired(err) { // children are updated when they are established
 			s.markStale([]uint32{id})
 			errs = append(errs, err)
 		}
@@ -195,13 +221,13 @@ func (s *Settings) restoreFromNewlyLed(ctx context.Context) error {
 }
 
 // update proposes to a shard those settings that are newer than the shard's own.
-func (s *Settings) update(ctx context.Context, shardID uint32, all []control.Setting) error {
+func (s *Settings) update(ctx context.Context, shardID uint32, some []control.Setting) error {
 	var cmds []shard.Command
 	var floor uint64
 	var belowFloor []control.Setting
 	err := s.view(shardID, func(r rows.Reader) error {
 		floor = rows.ReadMeta(r).GetSettingsFloor()
-		for _, one := range all {
+		for _, one := range some {
 			switch applied := versionIn(r, one); {
 			case !isMissing(one, applied, floor):
 			case applied == 0 && one.Version() <= floor:

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -63,7 +64,9 @@ func TestOnlyTheLeaderCopiesSettingsToAShard(t *testing.T) {
 		s.Established(2)
 		expect("a leadership begins", 2)
 		change("b")
-		expect("a change", 2, 2) // the rows here stay as they are, so that all of it is lacking each time
+		expect("a change", 2)
+		s.markStale([]uint32{2})
+		expect("the shard lags", 2, 2) // the rows here stay as they are, so that all of it is lacking each time
 		s.markStale([]uint32{1, 3})
 		expect("others lag")
 		s.SteppedDown(2)
@@ -72,6 +75,77 @@ func TestOnlyTheLeaderCopiesSettingsToAShard(t *testing.T) {
 		cancel()
 		if err := g.Wait(); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+// countingPlane counts the settings that are listed.
+type countingPlane struct {
+	control.Plane
+	listed *int
+}
+
+func (p countingPlane) ListSettings(ctx context.Context, kind control.SettingKind) ([]control.Setting, error) {
+	all, err := p.Plane.ListSettings(ctx, kind)
+	*p.listed += len(all)
+	return all, err
+}
+
+// countingRows counts point reads.
+type countingRows struct {
+	rows.Reader
+	reads *int
+}
+
+func (r countingRows) Get(key []byte) ([]byte, bool) {
+	*r.reads++
+	return r.Reader.Get(key)
+}
+
+func TestAChangeReadsNoOtherSettingsUnlessItFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const queues, shards = 100, 2
+		var listed, reads, proposed int
+		var failure error
+		plane, engine := countingPlane{control.NewMemory().Plane(), &listed}, store.OpenMemory()
+		s := &Settings{
+			plane: plane, wake: loop.NewSignal(), led: map[uint32]bool{}, behind: map[uint32]bool{},
+			failures: NewFailures(slog.New(slog.DiscardHandler)),
+			view: func(shard uint32, fn func(rows.Reader) error) error {
+				return fn(countingRows{store.NewReader(engine, shard), &reads})
+			},
+			doAll: func(_ context.Context, cmds []shard.Command) []shard.Outcome {
+				outcomes := make([]shard.Outcome, len(cmds))
+				proposed, outcomes[0].Err, failure = proposed+len(cmds), failure, nil
+				return outcomes
+			},
+		}
+		create := func(name string) {
+			if _, err := plane.PutSetting(t.Context(), control.Setting{Queue: &storagev1.QueueSettings{Name: name}}, 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		settle := func() {
+			time.Sleep(2 * settingsRetry)
+			synctest.Wait()
+		}
+		for i := range queues {
+			create(strconv.Itoa(i))
+		}
+		go func() { _ = s.Run(t.Context()) }()
+		for id := range uint32(shards) {
+			s.Established(id)
+		}
+		settle()
+		listed, reads, proposed = 0, 0, 0
+		create("one more")
+		if settle(); listed != 0 || reads > 2*shards || proposed != shards {
+			t.Errorf("a change listed %d settings, read %d rows and proposed %d commands", listed, reads, proposed)
+		}
+		failure = errors.New("no quorum")
+		create("another")
+		if settle(); listed != queues+2 {
+			t.Errorf("%d settings were listed after a failure, want all", listed)
 		}
 	})
 }

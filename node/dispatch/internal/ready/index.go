@@ -10,7 +10,7 @@
 //   - The Loader decides which rows to read next and which to evict. The code in scan.go reads them.
 //   - The Limiter withdraws what a limit throttles.
 //
-// The caller holds the dispatcher's lock. Only ReadSettings, which does not use the index, reads storage.
+// The caller holds the dispatcher's lock. Only ReadSettings and ReadChanges, which do not use the index, read storage.
 package ready
 
 import (
@@ -48,9 +48,11 @@ type Index struct {
 	shards []*Shard
 	queues map[string]*Queue
 	budget memoryBudget
-	// shares and weights hold the priority shares of queues and the weights of tenants that differ from the default.
-	shares  map[string]fair.Shares
-	weights map[string]uint32
+	// shares and weights hold the priority shares of queues and the weights of tenants that differ from the default. They are the maps
+	// of the shard weighedBy.
+	shares    map[string]fair.Shares
+	weights   map[string]uint32
+	weighedBy *Shard
 }
 
 // New returns an index without shards.
@@ -82,6 +84,12 @@ func (ix *Index) DropShard(sh *Shard) {
 		}
 		sq.setMask(0)
 		ix.Release(sq.queue)
+	}
+	if ix.weighedBy == sh { // its settings may have lagged
+		ix.weighedBy = nil
+		if i := slices.IndexFunc(ix.shards, (*Shard).hasSettings); i >= 0 {
+			ix.adoptWeights(ix.shards[i])
+		}
 	}
 }
 

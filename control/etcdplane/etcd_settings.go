@@ -65,7 +65,9 @@ func (p *Etcd) putSetting(ctx context.Context, s control.Setting, expected uint6
 }
 
 // readSetting returns a setting, its etcd revision, which is 0 if it does not exist, and etcd's current revision.
-func (p *Etcd) readSetting(ctx context.Context, kind control.SettingKind, name string) (s control.Setting, revision, current int64, _ error) {
+func (p *Etcd) readSetting(
+	ctx context.Context, kind control.SettingKind, name string,
+) (s control.Setting, revision, current int64, _ error) {
 	response, err := p.client().Get(ctx, settingPrefix(kind)+name)
 	if err != nil {
 		return control.Setting{}, 0, 0, control.Unavailable(err)

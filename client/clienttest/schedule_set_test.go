@@ -1,6 +1,7 @@
 package clienttest_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
+	"github.com/carillon-scheduler/carillon/node/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -143,6 +145,22 @@ func TestAScheduleSetThatIsTooLargeForAProxyIsSentInParts(t *testing.T) {
 	expectSchedules(t, c, "", "a1", "b1", "c1", "d1", "e1")
 	syncSchedules(t, c, withPayloads(shopSchedules("", 2, "a", "b", "c", "f")))
 	expectSchedules(t, c, "", "a2", "b2", "c2", "f2")
+}
+
+func TestASyncContinuesFromItsResumeToken(t *testing.T) {
+	server := faulty.Start(t)
+	server.Before(func(_ context.Context, call faulty.Call) error {
+		req, ok := call.Request.(*carillonv1.SyncSchedulesRequest)
+		if !ok || call.N > 2 {
+			return nil
+		}
+		next := map[string]string{"": "page-2"}[req.ResumeToken]
+		return faulty.Reply(&carillonv1.SyncSchedulesResponse{ResumeToken: next})
+	})
+	c := clienttest.Start(t).NewClient(client.WithTransport(server))
+	if !syncSchedules(t, c, shopSchedules("", 1, "a")) || server.Calls("SyncSchedules") != 2 {
+		t.Errorf("the sync makes %d calls, want 2", server.Calls("SyncSchedules"))
+	}
 }
 
 func TestBatchCallsAreSplitForAProxy(t *testing.T) {

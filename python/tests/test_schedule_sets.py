@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
 
 import pytest
-from support import jobs_in
+from support import Reply, jobs_in
 
 import carillon
 from carillon.testing import Server
@@ -118,6 +118,12 @@ def test_a_set_that_is_too_large_for_a_proxy_is_sent_in_parts(shop, make_app, pr
     assert shop.sync(2, "abcdefx", via=limited)
     assert shop.versions() == dict.fromkeys("abcdefx", 2)
     assert any(body.get("partial") for body in proxy.bodies("SyncSchedules"))
+
+
+def test_a_sync_continues_from_its_resume_token(shop, make_app, proxy):
+    proxy.intercept = lambda call: Reply(200, {"resumeToken": "page-2"} if len(proxy.calls) == 1 else {})
+    assert shop.sync(1, "a", via=make_app(proxy.address))
+    assert [body.get("resumeToken") for body in proxy.bodies("SyncSchedules")] == [None, "page-2"]
 
 
 def test_many_instances_can_start_together(shop):

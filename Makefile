@@ -266,7 +266,7 @@ PRETTIER = xargs typescript/node_modules/.bin/prettier
 .PHONY: lint-width lint-ts-format fmt-ts
 lint-width: ## Check that new source files have no line of more than 140 columns
 	@$(call sources,'*.go' '*.proto' '*.ts' '*.js' ':!*.pb.go' ':!*.connect.go') | LC_ALL=C.UTF-8 xargs grep -lE '.{141}' | \
-	  .ci/allow-old-files .ci/exempt/long-lines 788 'has a line of more than 140 columns'
+	  .ci/allow-old-files .ci/exempt/long-lines 778 'has a line of more than 140 columns'
 
 lint-ts-format: typescript/node_modules ## Check that new TypeScript files are formatted with Prettier
 	@$(call sources,'*.ts') | $(PRETTIER) --list-different --ignore-path /dev/null | \

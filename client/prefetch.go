@@ -4,8 +4,10 @@ import "time"
 
 const (
 	defaultPrefetch = 250
-	// A worker prefetches what it expects to start within prefetchTrips round trips, and within maxPrefetchLead.
+	// A worker prefetches what it expects to start within prefetchTrips round trips, within these bounds. The lower one keeps
+	// the batches of a nearby worker large enough to be cheap for the server.
 	prefetchTrips   = 3
+	minPrefetchLead = 25 * time.Millisecond
 	maxPrefetchLead = 250 * time.Millisecond
 	// It releases what has waited for prefetchWaitTrips round trips, within these bounds. The server allows for a second.
 	prefetchWaitTrips = 16
@@ -31,7 +33,8 @@ func (p *claimPace) prefetch() int {
 	if p.interval <= 0 {
 		return 0
 	}
-	return int(p.ended * float64(min(prefetchTrips*p.roundTrip, maxPrefetchLead)) / float64(p.interval))
+	lead := min(max(prefetchTrips*p.roundTrip, minPrefetchLead), maxPrefetchLead)
+	return int(p.ended * float64(lead) / float64(p.interval))
 }
 
 // maxWait returns how long an execution may wait for a slot before another worker should have it.

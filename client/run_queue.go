@@ -23,7 +23,7 @@ type runQueue struct {
 	waiting []*delivery
 	// lingering has a function for each handler that waits in memory for a durable call, which makes it give up its slot.
 	lingering []*context.CancelFunc
-	// onOverdue receives all waiting deliveries when the first has waited for too long. expiry is the timer for that, or nil.
+	// onOverdue receives all waiting deliveries when the first has waited for too long. expiry is the timer for that, once one has waited.
 	onOverdue func([]*delivery)
 	expiry    *time.Timer
 }
@@ -47,6 +47,8 @@ func (l *runQueue) join(d *delivery) bool {
 	l.waiting = append(l.waiting, d)
 	if l.expiry == nil {
 		l.expiry = time.AfterFunc(time.Until(d.startBy), l.expire)
+	} else if len(l.waiting) == 1 {
+		l.expiry.Reset(time.Until(d.startBy))
 	}
 	return false
 }
@@ -57,7 +59,7 @@ func (l *runQueue) expire() {
 	if len(l.waiting) > 0 && time.Now().Before(l.waiting[0].startBy) {
 		l.expiry.Reset(time.Until(l.waiting[0].startBy))
 	} else {
-		overdue, l.waiting, l.expiry = l.waiting, nil, nil
+		overdue, l.waiting = l.waiting, nil
 	}
 	l.mu.Unlock()
 	if len(overdue) > 0 {
@@ -87,8 +89,13 @@ func (l *runQueue) linger(giveUp context.CancelFunc) (stop func()) {
 func (l *runQueue) leave() *delivery {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.waiting) == 0 || !time.Now().Before(l.waiting[0].startBy) {
+	if len(l.waiting) == 0 {
 		l.free++
+		return nil
+	}
+	if !time.Now().Before(l.waiting[0].startBy) {
+		l.free++
+		l.expiry.Reset(0)
 		return nil
 	}
 	next := l.waiting[0]

@@ -29,7 +29,10 @@ func (r *run) claims(ctx context.Context) error {
 	var claim pendingClaim
 	for failures, isFirst := 0, true; ; {
 		r.claimLoop.idle()
-		size := r.slots.wait(ctx, r.exchanger.linger())
+		var size claimSize
+		if claim.id == "" { // a retry must not wait, because its claim may have leases
+			size = r.slots.wait(ctx, r.exchanger.linger())
+		}
 		if ctx.Err() != nil {
 			r.executions.Go(func() { r.reclaim(claim) })
 			return nil

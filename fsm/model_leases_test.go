@@ -138,7 +138,7 @@ func (m *modelTest) claim() {
 // prefetch claims e for a worker without a free slot. That may be refused, and must be if a lost lease would end e.
 func (m *modelTest) prefetch(e *modelExecution) {
 	r := m.must(&storagev1.Command{Claim: &storagev1.Claim{ClaimId: "c", Worker: "w", Picks: [][]byte{m.hint(e)}, Prefetch: true}})
-	if r.PrefetchRefused || e.isHeld() || m.expireIfLate(e) {
+	if r.UnprefetchableQueue != "" || e.isHeld() || m.expireIfLate(e) {
 		expectEqual(m, "leases", len(r.Leases), 0)
 		return
 	}
@@ -199,7 +199,7 @@ func (m *modelTest) expireLease(e *modelExecution) {
 	l := e.lease
 	end := max(l.deadline, cmp.Or(l.graceStart, m.leaderSince)+l.length)
 	switch timesOut := l.limit != 0 && l.limit <= end; {
-	case l.prefetched && (timesOut && !l.enforced && m.now >= m.timeoutOf(l) || !timesOut && m.now >= end):
+	case l.prefetched && (timesOut && m.now >= m.timeoutOf(l) || !timesOut && m.now >= end):
 		m.reached["prefetched lease lost"]++
 		e.base, e.firstStart = e.base+1, 0
 		m.retry(e, 0)

@@ -66,8 +66,8 @@ type Result struct {
 	// Leases are the executions leased by a claim or an advance. Execution.ClaimId
 	// identifies the claim of each. They are shared and must not be modified.
 	Leases []*storagev1.Execution
-	// PrefetchRefused means that a claim has stopped at an execution that may not be prefetched.
-	PrefetchRefused bool
+	// UnprefetchableQueue is set if a claim has stopped at an execution that may not be prefetched. It is that execution's queue.
+	UnprefetchableQueue string
 	// Task is set by commands that start or step a task, including a resume with more
 	// held executions than it can release itself.
 	Task *storagev1.Task

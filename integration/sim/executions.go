@@ -201,7 +201,7 @@ func (in *entry) lost(id keys.Identity, x *execution) {
 		in.c.fail("S2: shard %d: %s lost a lease that it did not have", in.shard, id)
 		return
 	}
-	if l.isPrefetched && !l.workerEnforces && l.timeoutAt != 0 && l.timeoutAt <= max(l.deadline, l.graceStartMS+l.length) {
+	if l.isPrefetched && l.timeoutAt != 0 && l.timeoutAt <= max(l.deadline, l.graceStartMS+l.length) {
 		in.timedOut(id, x) // it is recorded as lost, because it may never have started
 		return
 	}

@@ -113,7 +113,7 @@ func (d *Dispatcher) claimDone(r *round, c *claim, result result.Result, err err
 		sh.ambiguous = true
 		d.polls.CloseAmbiguous(c.poll, now)
 	}
-	d.polls.ObservePrefetch(c.poll, &result, now)
+	d.polls.ObservePrefetch(&result, now)
 	granted := d.polls.ReleaseExcess(c.poll, c.InFairOrder(result.Leases))
 	d.polls.NoteDelay(granted, d.cfg.CongestedLeases, r.began, now)
 	d.polls.Credit(c.poll, c.picks, c.bytes, granted, now)

@@ -265,8 +265,9 @@ func (s *server) Poll(ctx context.Context, req *clusterv1.PollRequest) (*cluster
 		leases = leases[:fit]
 	}
 	releaseIfUndelivered(ctx, local.Release, leases)
-	s.cfg.Poller().adopt(req, len(leases))
-	return &clusterv1.PollResponse{Executions: leases, More: local.Offers(req.Queues), InDoubt: inDoubt}, nil
+	more := local.Offers(req.Queues)
+	s.cfg.Poller().adopt(req, len(leases), len(more) > 0)
+	return &clusterv1.PollResponse{Executions: leases, More: more, InDoubt: inDoubt}, nil
 }
 
 // countFitting returns how many of the executions fit in one response. The first always fits.

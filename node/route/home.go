@@ -100,9 +100,9 @@ func (p *Poller) pollContext(caller context.Context, wait time.Duration) (contex
 	}
 }
 
-// adopt makes this node the home of a worker whose forwarded poll has got leases here.
-func (p *Poller) adopt(req *clusterv1.PollRequest, leases int) {
-	if leases > 0 && !req.Continued {
+// adopt makes this node the home of a worker whose forwarded poll has got leases here, or was declined; see noteGrant.
+func (p *Poller) adopt(req *clusterv1.PollRequest, leases int, hasWork bool) {
+	if (leases > 0 || hasWork && req.Max == req.Prefetch) && !req.Continued {
 		claim := homeClaim{Worker: homeWorkerOf(req.Worker, req.Queues), Max: int(req.Max - req.Prefetch)}
 		p.homes.Adopt(claim, homeGrant{Store: p.self, At: int(req.Position), Leases: leases}, p.env.Now())
 	}

@@ -284,7 +284,7 @@ func (tr *Tracker) attemptEnd(e *storagev1.Execution) (atMS int64, timedOut bool
 	if e.AttemptDeadlineMs == 0 || end < e.AttemptDeadlineMs {
 		return end, false
 	}
-	return tr.timeoutAt(e), !e.Prefetched || e.WorkerEnforcesTimeout
+	return tr.timeoutAt(e), !e.Prefetched
 }
 
 // timeOut ends an attempt that has reached its time limit. The retry policy applies as

@@ -25,7 +25,7 @@ func (s *Starter) Claim(c *storagev1.Claim, fire func(*txn.DueTimer, *Matcher)) 
 	var m *Matcher
 	var timer txn.DueTimer
 	for i, key := range c.Picks {
-		if claim.isRefused { // the later picks must not overtake that execution
+		if claim.refusedQueue != "" { // the later picks must not overtake that execution
 			break
 		}
 		if len(key) > 0 && key[0] == keys.KindReady {
@@ -53,7 +53,7 @@ func (s *Starter) Claim(c *storagev1.Claim, fire func(*txn.DueTimer, *Matcher)) 
 		}
 	}
 	s.Tx.PickedWork += s.Tx.Work
-	res.PrefetchRefused = claim.isRefused
+	res.UnprefetchableQueue = claim.refusedQueue
 	return res
 }
 
@@ -89,9 +89,11 @@ func (s *Starter) claimReady(claim *pollDemand, key []byte) {
 // refusesPrefetch reports whether the claim prefetches although e, or an earlier pick, may not wait in a worker. Under a rate limit, the
 // starts of executions that have waited could bunch up beyond the rate.
 func (s *Starter) refusesPrefetch(claim *pollDemand, e *storagev1.Execution) bool {
-	if claim.prefetches && !claim.isRefused {
+	if claim.prefetches && claim.refusedQueue == "" {
 		spec.PrepareRetry(e, s.Settings.Retry(e.Template, s.Tx.Meta.Level))
-		claim.isRefused = !spec.MayPrefetch(e) || s.Permits.LimitsRateOf(e)
+		if !spec.MayPrefetch(e) || s.Permits.LimitsRateOf(e) {
+			claim.refusedQueue = e.Template.GetQueue()
+		}
 	}
-	return claim.isRefused
+	return claim.refusedQueue != ""
 }

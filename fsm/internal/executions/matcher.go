@@ -31,8 +31,9 @@ func (m *Matcher) PickedToMS() (int64, bool) {
 type pollDemand struct {
 	*storagev1.Demand
 	left uint32
-	// prefetches is set if the worker has no free slot, and isRefused once an execution has been unfit to wait for one.
-	prefetches, isRefused bool
+	// prefetches is set if the worker has no free slot. refusedQueue is the queue of the first execution that may not wait for one.
+	prefetches   bool
+	refusedQueue string
 }
 
 func ValidDemand(demand []*storagev1.Demand) *result.Refusal {

@@ -22,7 +22,7 @@ func (p *Poll) IsPrefetching() bool { return p.isPrefetching }
 // prefetch picks executions for a poll whose free slots are filled. It picks from all of the poll's queues or from none, because a worker
 // that prefetched from some would never have a free slot for the others.
 func (t *Table) prefetch(p *Poll, rounds Rounds, a *timing.Alarm) {
-	if slices.ContainsFunc(p.queues, func(q *queue) bool { return q.needsFreeSlot(a.Now) }) {
+	if slices.ContainsFunc(p.queues, func(q *queue) bool { return q.needsFreeSlot(p.Request.Prefetch, a.Now) }) {
 		t.Close(p, a.Now)
 		return
 	}
@@ -34,24 +34,24 @@ func (t *Table) prefetch(p *Poll, rounds Rounds, a *timing.Alarm) {
 	}
 }
 
-// needsFreeSlot reports whether the queue offers work that should not wait in a worker.
-func (q *queue) needsFreeSlot(now time.Time) bool {
-	return q.work.IsOffered() && (now.Before(q.noPrefetchUntil) || len(q.interests) > 0 && q.work.Available() <= hintReserve)
+// needsFreeSlot reports whether the queue offers work of which n executions should not wait in a worker. They must not take the last
+// executions, or the permits of a limit, from polls on other nodes.
+func (q *queue) needsFreeSlot(n int, now time.Time) bool {
+	isContended := len(q.interests) > 0 && (q.work.Available() < n+hintReserve || q.work.IsLimited())
+	return q.work.IsOffered() && (isContended || now.Before(q.noPrefetchUntil))
 }
 
-// ObservePrefetch pauses prefetching if the result of p's claim shows executions that may not be prefetched.
-func (t *Table) ObservePrefetch(p *Poll, res *result.Result, now time.Time) {
-	if res.PrefetchRefused {
-		for _, q := range p.queues {
+// ObservePrefetch pauses prefetching from the queues in which the result of a claim shows executions that may not be prefetched.
+func (t *Table) ObservePrefetch(res *result.Result, now time.Time) {
+	pause := func(name string) {
+		if q := t.queues[name]; q != nil {
 			q.noPrefetchUntil = now.Add(prefetchPause)
 		}
 	}
+	pause(res.UnprefetchableQueue)
 	for _, e := range res.Leases {
-		if e.Prefetched || spec.MayPrefetch(e) {
-			continue
-		}
-		if q := t.queues[e.Template.GetQueue()]; q != nil {
-			q.noPrefetchUntil = now.Add(prefetchPause)
+		if !e.Prefetched && !spec.MayPrefetch(e) {
+			pause(e.Template.GetQueue())
 		}
 	}
 }

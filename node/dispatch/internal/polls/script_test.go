@@ -37,7 +37,7 @@ func TestScripts(t *testing.T) {
 				req.ClaimID = d.CmdArgs[0].Key
 				table.Add(&req, true, now)
 			case "refuse":
-				table.ObservePrefetch(table.Find(d.CmdArgs[0].Key), &result.Result{PrefetchRefused: true}, now)
+				table.ObservePrefetch(&result.Result{UnprefetchableQueue: "q"}, now)
 			case "peer":
 				table.SetInterest(d.CmdArgs[0].Key, []string{"q"}, now)
 			case "ready":

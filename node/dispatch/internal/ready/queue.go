@@ -6,6 +6,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/node/dispatch/fair"
 	"github.com/carillon-scheduler/carillon/node/dispatch/shares"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // Workers is what the index knows about the polls of a queue. Package polls implements it.
@@ -95,6 +96,11 @@ func (q *Queue) Available() int {
 		return 0
 	}
 	return max(1, q.heads)
+}
+
+// IsLimited reports whether the queue has limits, according to a shard that offers its work.
+func (q *Queue) IsLimited() bool {
+	return len(q.offers) > 0 && q.offers[0].shard.permits.Limits(shares.Name{Of: storagev1.LimitOf_LIMIT_OF_QUEUE, Name: q.name}) != nil
 }
 
 // Offers reports whether the named queue offers work, and whether its work has been evicted until a worker arrives.

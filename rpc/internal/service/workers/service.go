@@ -195,7 +195,8 @@ func (s *Service) poll(ctx context.Context, c *claim) {
 		s.Claims.Add(poll.Queues, 1)
 		defer s.Claims.Add(poll.Queues, -1)
 	}
-	if poll.Prefetch > 0 && !s.Level.KnownToHave(ctx, bound.PrefetchLevel) {
+	// A retry keeps its size, so that it finds all leases of the first try.
+	if poll.Prefetch > 0 && poll.FirstTry && !s.Level.KnownToHave(ctx, bound.PrefetchLevel) {
 		poll.Max, poll.Prefetch = poll.Slots(), 0
 	}
 	if poll.Max > 0 {

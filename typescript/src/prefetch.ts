@@ -2,8 +2,9 @@
 
 /** The weight that the averages keep at each response. */
 const decay = 0.75;
-/** A worker prefetches the jobs that it ends in this many round trips, but at most those of `maxHorizonMs`. */
+/** A worker prefetches the jobs that it ends in this many round trips, within these bounds. The lower one keeps its batches cheap. */
 const horizonRoundTrips = 3;
+const minHorizonMs = 25;
 const maxHorizonMs = 250;
 /** A prefetched execution is released after this many round trips, within these bounds. The server allows for a wait of a second. */
 const waitRoundTrips = 16;
@@ -73,7 +74,8 @@ export class Prefetch {
   }
 
   #computeTarget(): number {
-    const needed = (this.#ended / this.#elapsedMs) * Math.min(horizonRoundTrips * this.#roundTripMs, maxHorizonMs);
+    const horizonMs = Math.min(Math.max(horizonRoundTrips * this.#roundTripMs, minHorizonMs), maxHorizonMs);
+    const needed = (this.#ended / this.#elapsedMs) * horizonMs;
     // Handlers share the event loop, so an execution may wait for the computation of all that are ahead of it, in slots or not.
     const startableInTime = (this.#ended / this.#busyMs) * (this.maxWaitMs / 2) - this.#concurrency;
     const target = Math.floor(Math.min(this.#limit, needed, startableInTime));

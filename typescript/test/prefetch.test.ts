@@ -24,6 +24,7 @@ function steady({ jobs = 20, roundTripMs = 10, busyMs = 1, limit = 250 }): Prefe
 
 for (const [name, load, target] of [
   ["is three round trips' worth of jobs", { jobs: 25 }, 7],
+  ["is at least 25 ms' worth of jobs", { jobs: 25, roundTripMs: 1 }, 6],
   ["is at most 250 ms' worth of jobs", { jobs: 25, roundTripMs: 500 }, 62],
   ["is 0 for long jobs", { jobs: 1 }, 0],
   ["is 0 if no job ends", { jobs: 0, busyMs: 0 }, 0],

@@ -396,4 +396,4 @@ test-console: test-binary integration/console/node_modules ## Drive the console 
 	cd integration/console && CARILLON='$(TEST_BINARY)' npm run --silent test
 
 clean: ## Remove all build output
-	rm -rf carillon bin dist typescript/LICENSE typescript/*.tgz typescript/dist typescript/src/gen typescript/node_modules integration/console/node_modules integration/console/results examples/node/node_modules examples/node/dist
+	rm -rf carillon bin dist typescript/LICENSE typescript/THIRD_PARTY_NOTICES typescript/*.tgz typescript/dist typescript/src/gen typescript/node_modules integration/console/node_modules integration/console/results examples/node/node_modules examples/node/dist

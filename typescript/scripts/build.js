@@ -5,7 +5,8 @@ import process from "node:process";
 import { build, buildSync } from "esbuild";
 
 const commonJs = { platform: "node", target: "node26", format: "cjs" };
-const notice = "Contains @bufbuild/protobuf (Apache-2.0 AND BSD-3-Clause), and may contain the @connectrpc packages (Apache-2.0).";
+const notice =
+  "Contains code of @bufbuild/protobuf and @connectrpc. For the licences, see THIRD_PARTY_NOTICES in @carillon-scheduler/client.";
 
 // The programs of threads and child processes become strings, because a bundled application has no files to load them from.
 for (const name of ["leases", "isolate", "health"]) {

@@ -1,8 +1,9 @@
 // Builds the package from a checkout, with nothing but Node.js and npm. npm runs it for `npm pack`, and when another project installs
 // this directory. In neither case does npm install the build tools first.
 import { execFileSync } from "node:child_process";
-import { copyFileSync, existsSync, readFileSync } from "node:fs";
+import { copyFileSync, existsSync, readFileSync, writeFileSync } from "node:fs";
 import process from "node:process";
+import { thirdPartyNotices } from "./notices.js";
 
 // The outer command's settings arrive in the environment, and these would send the tools elsewhere or leave them out.
 const installHere = ["--prefix=.", "--global=false", "--dry-run=false", "--include=dev", "--include=optional"];
@@ -19,3 +20,4 @@ if (!Object.keys({ ...dependencies, ...devDependencies }).every((name) => exists
 npm("run", "generate", ...installHere);
 npm("run", "build", ...installHere, "--", "--project", "tsconfig.package.json");
 copyFileSync("../LICENSE", "LICENSE");
+writeFileSync("THIRD_PARTY_NOTICES", thirdPartyNotices(Object.keys(dependencies)));

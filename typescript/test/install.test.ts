@@ -1,7 +1,7 @@
 // `make check-install` also installs from a fresh clone, where the build tools have to be downloaded first.
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { cp, mkdir, mkdtemp, readdir, rm, symlink, writeFile } from "node:fs/promises";
+import { cp, mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { test } from "node:test";
@@ -48,7 +48,7 @@ test("the package is packed and installed without Go or make, and runs a job out
   await symlink(resolve(binary), join(bin, "carillon"));
   const env = { ...process.env, PATH: bin, CARILLON_BINARY: undefined, npm_config_local_prefix: undefined };
 
-  const isSource = (path: string) => !/\/typescript\/(node_modules|dist|src\/gen|LICENSE)$/.test(path);
+  const isSource = (path: string) => !/\/typescript\/(node_modules|dist|src\/gen|LICENSE|THIRD_PARTY_NOTICES)$/.test(path);
   for (const name of ["typescript", "proto", "buf.yaml", "LICENSE"]) {
     await cp(resolve("..", name), join(dir, "checkout", name), { recursive: true, filter: isSource });
   }
@@ -60,6 +60,10 @@ test("the package is packed and installed without Go or make, and runs a job out
   await run("npm", ["install", "--prefer-offline", "--no-audit", `./${archive}`], { cwd: app, env });
   assert.equal((await run("node", ["main.js"], { cwd: app, env })).stdout, "42\n");
   assert.ok((await readdir(join(app, "node_modules/@carillon-scheduler/client"))).includes("LICENSE"));
+  const notices = await readFile(join(app, "node_modules/@carillon-scheduler/client/THIRD_PARTY_NOTICES"), "utf8");
+  for (const text of ["Buf Technologies", "The Connect Authors", "2008 Google Inc.", "Redistributions in binary form"]) {
+    assert.ok(notices.includes(text), text);
+  }
   assert.deepEqual((await readdir(join(app, "node_modules"))).filter((name) => /pg|sql/.test(name)), [], "no driver is installed");
 
   const server = await startVirtualServer();

@@ -46,10 +46,15 @@ export interface ConnectOptions extends TokenOptions {
   /** Whether calls spread over the nodes that lead shards when none leads most. Otherwise they prefer the first address. Default: true. */
   spread?: boolean;
   /**
-   * Whether concurrent creates share requests. Turn it off if an interceptor or the token function depends on the caller's asynchronous
-   * context, because a shared request runs in that of only one caller. Default: true.
+   * Whether concurrent creates share requests. Interceptors, a token function and `fetch` run once for a shared request, in the
+   * asynchronous context of an arbitrary caller, so turn it on only if they treat all calls alike. Default: true without them.
    */
   merge?: boolean;
+}
+
+/** Reports whether creates are merged. By default they are only if none of the application's code would see the shared request. */
+export function shouldMerge({ merge, interceptors, token, fetch }: ConnectOptions & { fetch?: unknown }): boolean {
+  return merge ?? (!interceptors?.length && typeof token !== "function" && !fetch);
 }
 
 /**
@@ -89,7 +94,7 @@ export class Carillon {
   readonly #close: () => void;
 
   /** Takes a transport per node, and what closes them. See `connect` of `/node` and `/web`. */
-  constructor(nodes: Transport[], close: () => void = () => {}, onWarning: WarningHandler = warningLogger(), spread = true, merge = true) {
+  constructor(nodes: Transport[], close: () => void = () => {}, onWarning: WarningHandler = warningLogger(), spread = true, merge = false) {
     const transport = new RetryingTransport(withFailoverEpoch(nodes), onWarning, { spread, merge });
     this.jobs = createClient(JobService, transport);
     this.schedules = createClient(ScheduleService, transport);

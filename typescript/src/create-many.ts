@@ -10,6 +10,8 @@ import { backoff, sleep } from "./time.js";
 
 const maxItems = 1000;
 const maxBytes = 4 << 20;
+/** After this many refusals in a row, their cause is probably not a single job, which takes at most 11 to find. */
+const maxRefusals = 32;
 
 type Outcome = CreateJobResponse | CarillonError;
 
@@ -60,6 +62,8 @@ class BatchSender {
   readonly #failedSequences = new Map<string, CarillonError>();
   /** The error of all unsent jobs, after a failure that further batches would only repeat, such as an outage. */
   #unsent: CarillonError | undefined;
+  /** The number of requests that the server has refused as invalid since it last accepted one. */
+  #refusals = 0;
 
   constructor(jobs: Client<typeof JobService>, signal: AbortSignal | undefined) {
     this.#jobs = jobs;
@@ -99,12 +103,15 @@ class BatchSender {
       const request = { items: sent.map((item) => item.request), requestId: newKey(), withDetails: true };
       const timeoutMs = Math.max(1, deadline - performance.now());
       const { results } = await this.#jobs.batchCreateJobs(request, { signal: this.#signal, timeoutMs });
+      this.#refusals = 0;
       sent.forEach((item, i) => this.#record(item, outcomeOf(results[i])));
     } catch (thrown) {
       const error = CarillonError.from(thrown);
       // One job can cause the refusal of a whole request, for example with a field that cannot be encoded.
       const blamesJob = isRefused(error) || error.code === Code.InvalidArgument;
-      if (blamesJob && sent.length > 1) {
+      const isInvalid = error.answered && error.code === Code.InvalidArgument;
+      const isFutile = isInvalid && ++this.#refusals >= maxRefusals;
+      if (blamesJob && !isFutile && sent.length > 1) {
         await this.#send(sent.slice(0, sent.length >> 1), deadline);
         return this.#send(sent.slice(sent.length >> 1), deadline);
       }

@@ -34,6 +34,9 @@ export function isMergeable(method: DescMethodUnary, request: Message): boolean 
   return wait === undefined && when !== "every" && when !== "cron";
 }
 
+/** The server responds to a batch only after all of its shards have, so another job may be the cause. The create must continue alone. */
+export class BatchTimeout extends CarillonError {}
+
 interface PendingCreate {
   request: CreateJobRequest;
   signal: AbortSignal;
@@ -168,7 +171,8 @@ export class CreateMerger {
   async #sendBatch(creates: PendingCreate[]): Promise<void> {
     const batch = { awaited: new Set(creates), control: new AbortController() };
     const request = create(BatchCreateJobsRequestSchema, { items: creates.map((pending) => pending.request), withDetails: true });
-    const timeoutMs = this.#timeoutUntil(Math.max(...creates.map((pending) => pending.deadline)));
+    // Half of the time is left for the creates to continue alone.
+    const timeoutMs = this.#timeoutUntil((performance.now() + Math.max(...creates.map((pending) => pending.deadline))) / 2);
     creates.forEach((pending) => (pending.batch = batch));
     this.#inFlight++;
     try {
@@ -184,8 +188,12 @@ export class CreateMerger {
         }
       }
     } catch (thrown) {
-      const isRefused = isRefusal(CarillonError.from(thrown)) || !isEncodable(request);
-      creates.forEach((pending) => this.#fail(batch, pending, thrown, isRefused));
+      const error = CarillonError.from(thrown);
+      const isRefused = isRefusal(error) || !isEncodable(request);
+      const isTimeout = error.code === Code.DeadlineExceeded;
+      for (const pending of creates) {
+        this.#fail(batch, pending, isTimeout ? new BatchTimeout(error.message, error.code, { cause: thrown }) : thrown, isRefused);
+      }
     }
     this.#requestEnded();
   }

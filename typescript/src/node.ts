@@ -1,7 +1,7 @@
 /** The client for Node.js. */
 import { hostname } from "node:os";
 import { authorizationFor } from "./auth.js";
-import { Carillon, parseAddresses, readMaxBytes, type ConnectOptions } from "./client.js";
+import { Carillon, parseAddresses, readMaxBytes, shouldMerge, type ConnectOptions } from "./client.js";
 import { securityFromEnv } from "./environment.js";
 import { exitSoon } from "./exit.js";
 import type { Handler } from "./handler.js";
@@ -42,7 +42,7 @@ export function connect(addresses = "", options: NodeOptions = {}): Carillon {
   const nodes = urls.map((baseUrl) => ({ baseUrl, proxy: proxyFor(new URL(baseUrl)) }));
   const tls = options.tls && asText(options.tls);
   const connections = new Connections({ nodes, protocol: options.protocol ?? "connect", tls, readMaxBytes }, interception);
-  const carillon = new Carillon(connections.transports, () => connections.close(), options.onWarning, options.spread, options.merge);
+  const carillon = new Carillon(connections.transports, () => connections.close(), options.onWarning, options.spread, shouldMerge(options));
   Object.defineProperty(carillon, serveHealthKey, { value: serveHealth, configurable: true });
   return Object.defineProperty(carillon, openPlatformKey, { value: connections.openPlatform.bind(connections), configurable: true });
 }
@@ -52,7 +52,8 @@ export function connect(addresses = "", options: NodeOptions = {}): Carillon {
  * `CARILLON_TLS_CLIENT_CERT`, `CARILLON_TLS_CLIENT_KEY` and `CARILLON_ALLOW_PLAINTEXT_TOKEN`. Options take precedence.
  */
 export function connectFromEnv(options: NodeOptions = {}): Carillon {
-  return connect("", { ...options, ...securityFromEnv(options) });
+  // The function that reads CARILLON_TOKEN_FILE does not depend on its caller, so it does not prevent merging.
+  return connect("", { ...options, ...securityFromEnv(options), merge: shouldMerge(options) });
 }
 
 /** The number of calls of `work` in progress. */

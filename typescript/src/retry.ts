@@ -19,7 +19,7 @@ import { ClusterService } from "./gen/carillon/v1/cluster_service_pb.js";
 import { headerOf } from "./header.js";
 import { newKey, withJobIdentities, withJobTraces } from "./identity.js";
 import { LeaderFinder } from "./leader.js";
-import { CreateMerger, isMergeable } from "./merge.js";
+import { BatchTimeout, CreateMerger, isMergeable } from "./merge.js";
 import { Abandoned, Monitor } from "./monitor.js";
 import { homeName, leaderHint, Nodes } from "./nodes.js";
 import { RevisionCheck } from "./revision.js";
@@ -77,7 +77,7 @@ export class RetryingTransport implements Transport {
   /** Calls that are under way. */
   readonly #calls = new Set<AbortController>();
 
-  constructor(nodes: Transport[], onWarning: WarningHandler, { spread = true, merge = true } = {}) {
+  constructor(nodes: Transport[], onWarning: WarningHandler, { spread = true, merge = false } = {}) {
     if (nodes.length === 0) {
       throw new TypeError("no address is given");
     }
@@ -166,6 +166,8 @@ export class RetryingTransport implements Transport {
     // Operators need these calls during a rolling upgrade.
     const suitsAnyServer = method.parent.typeName === ClusterService.typeName;
     const home = contextValues?.get(homeKey) ?? { name: "" };
+    // A request has only one set of headers and context values.
+    let mayMerge = !header && !contextValues && isMergeable(method, call.message);
     this.#budget.called();
     for (let tries = 1; ; tries++) {
       const search = call.isLongPoll ? this.#leader.pending() : undefined;
@@ -184,8 +186,7 @@ export class RetryingTransport implements Transport {
         const monitor = this.#monitors[node]!;
         const limit = Math.max(1, Math.min(call.tryMs, deadline - performance.now()));
         const sent = call.message as MessageInitShape<I>;
-        // A request has only one set of headers and context values.
-        const merger = !header && !contextValues && isMergeable(method, call.message) ? this.#mergers?.[node] : undefined;
+        const merger = mayMerge ? this.#mergers?.[node] : undefined;
         const send = (signal: AbortSignal) =>
           merger
             ? (merger.create(sent as never, signal, deadline) as Promise<UnaryResponse<I, O>>)
@@ -214,7 +215,9 @@ export class RetryingTransport implements Transport {
         if (failed instanceof ServerTooOld || (lengthy && !failover && proxyStatus(thrown) === 504)) {
           throw failed;
         }
-        const budgeted = !failover && (failed.code === Code.ResourceExhausted || failed.code === Code.DeadlineExceeded);
+        const continuesAlone = failed instanceof BatchTimeout;
+        mayMerge &&= !continuesAlone;
+        const budgeted = !failover && !continuesAlone && (failed.code === Code.ResourceExhausted || failed.code === Code.DeadlineExceeded);
         const left = deadline - performance.now();
         let delay = failover ? 0 : backoff(tries, failed.retryAfterMs);
         if (!budgeted && left - lastTryMarginMs >= Math.max(failed.retryAfterMs ?? 0, firstDelayMs)) {

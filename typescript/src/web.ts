@@ -2,7 +2,7 @@
 import type { Interceptor } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcWebTransport } from "@connectrpc/connect-web";
 import { authorizationFor, type Authorization } from "./auth.js";
-import { Carillon, parseAddresses, type ConnectOptions } from "./client.js";
+import { Carillon, parseAddresses, shouldMerge, type ConnectOptions } from "./client.js";
 
 export * from "./index.js";
 
@@ -29,7 +29,7 @@ export function connect(addresses: string, options: WebOptions = {}): Carillon {
     undefined,
     options.onWarning,
     options.spread,
-    options.merge,
+    shouldMerge(options),
   );
 }
 

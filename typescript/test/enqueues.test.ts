@@ -1,5 +1,6 @@
 // Concurrent enqueues, which share requests, and enqueueMany.
 import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { execFile } from "node:child_process";
 import { test, type TestContext } from "node:test";
 import { promisify } from "node:util";
@@ -9,11 +10,13 @@ import { BatchError, CarillonError, Code, connect, cron, Kind, route } from "@ca
 import type { NodeOptions, ServerWarning } from "@carillon-scheduler/client/node";
 import { ItemErrorSchema } from "@carillon-scheduler/client/v1";
 import type { BatchCreateJobsRequest, BatchCreateJobsResponse, CreateJobRequest } from "@carillon-scheduler/client/v1";
+import { connect as connectWeb } from "@carillon-scheduler/client/web";
 import { quiet, startVirtualServer } from "./server.js";
 
 const server = await startVirtualServer();
 const range = (length: number) => Array.from({ length }, (_, i) => i);
 const unencodable = { priority: "high" as unknown as number };
+const unknownField = { $unknown: [{ no: 9999, wireType: 0, data: new Uint8Array([1]) }] };
 let queues = 0;
 
 type Send = () => Promise<BatchCreateJobsResponse>;
@@ -37,7 +40,8 @@ async function setUp(
     await onBatch(async () => (response = await next(request)).message as BatchCreateJobsResponse, items);
     return response;
   };
-  const client = connect(server.address, { ...options, interceptors: [observe], onWarning: (warning) => warnings.push(warning) });
+  const onWarning = (warning: ServerWarning) => warnings.push(warning);
+  const client = connect(server.address, { merge: true, ...options, interceptors: [observe], onWarning });
   t.after(() => client.close());
   await client.jobs.listJobs({ pageSize: 1 }); // The first call waits for the check of the server's version.
   const queue = `q${++queues}`;
@@ -127,6 +131,58 @@ test("creates are not merged if they recur, wait or have headers, or if merging 
   assert.deepEqual([...sizes, ...unmerged.sizes], Array(8).fill(1));
 });
 
+test("by default, an interceptor, a token function and fetch run for each enqueue, in the context of its caller", async (t) => {
+  const caller = new AsyncLocalStorage<number>();
+  const seen: (number | undefined)[] = [];
+  const note = () => seen.push(caller.getStore());
+  const interceptors: Interceptor[] = [(next) => (request) => (note(), next(request))];
+  const token = () => (note(), "any");
+  const clients = [connect, connectWeb].flatMap((open) => [open(server.address, { interceptors }), open(server.address, { token })]);
+  for (const client of [...clients, connectWeb(server.address, { fetch: (...args) => (note(), fetch(...args)) })]) {
+    t.after(() => client.close());
+    await client.jobs.listJobs({ pageSize: 1 });
+    seen.length = 0;
+    await Promise.all(range(3).map((n) => caller.run(n, () => new Kind("any", { queue: "idle" }).enqueue(client))));
+    assert.deepEqual(seen.sort(), [0, 1, 2]);
+  }
+});
+
+test("a client that runs none of the application's code merges by default", async (t) => {
+  const requests = t.mock.method(globalThis, "fetch");
+  const client = connectWeb(server.address, { token: "any", interceptors: [] });
+  await client.jobs.listJobs({ pageSize: 1 });
+  requests.mock.resetCalls();
+  await Promise.all(range(3).map(() => new Kind("any", { queue: "idle" }).enqueue(client)));
+  assert.equal(requests.mock.callCount(), 1);
+});
+
+test("after a batch has timed out, each job continues alone, however many there are", async (t) => {
+  const onBatch = (send: Send) => send().then(() => Promise.reject(new ConnectError("stalled", Code.DeadlineExceeded)));
+  const { client, kind, queue, sizes } = await setUp(t, { onBatch });
+  await Promise.all(range(30).map((n) => kind.enqueue(client, n)));
+  assert.deepEqual([sizes, (await client.jobs.listJobs({ queue })).jobs.length], [[30, ...Array<number>(30).fill(1)], 30]);
+});
+
+test("a batch leaves time for its jobs, and their errors remember that it may have created them", async (t) => {
+  const stallBatches: Interceptor = (next) => async (request) => {
+    if (request.method.name === "BatchCreateJobs") {
+      assert.ok(Number(request.header.get("connect-timeout-ms")) <= 4000);
+      throw new ConnectError("stalled", Code.DeadlineExceeded);
+    }
+    return next(request);
+  };
+  let token = "any";
+  const client = connectWeb(server.address, { merge: true, interceptors: [stallBatches], token: () => token });
+  t.after(() => client.close());
+  await client.jobs.listJobs({ pageSize: 1 });
+  token = ""; // Now a lone create fails before it is sent.
+  const refused = () => failure(client.jobs.createJob({ job: new Kind("any").job() }, { timeoutMs: 8000 }));
+  assert.equal((await refused()).notApplied, true);
+  for (const { code, notApplied } of await Promise.all([refused(), refused()])) {
+    assert.deepEqual([code, notApplied], [Code.Unauthenticated, false]);
+  }
+});
+
 for (const [name, args, options] of [
   ["invalid", 0, { priority: 10, queue: "no spaces" }],
   ["not encodable", 0, unencodable],
@@ -209,6 +265,14 @@ test("enqueueMany takes more jobs and bytes than one request, and returns them i
   const jobs = await kind.enqueueMany(client, items.values());
   assert.deepEqual(sizes, [1000, 16, 4]);
   assert.deepEqual(await Promise.all([0, 999, 1019].map((n) => argumentOf(jobs[n]!.id))), [0, 999, large]);
+});
+
+test("enqueueMany stops splitting if the server refuses every request", async (t) => {
+  const { client, kind, sizes } = await setUp(t, { onBatch: (send, items) => (Object.assign(items[0]!.job!, unknownField), send()) });
+  const items = range(2000).map((args) => ({ args }));
+  const errors = await errorsOf(kind.enqueueMany(client, items));
+  assert.ok(errors.every((error) => error?.code === Code.InvalidArgument));
+  assert.ok(sizes.length < 50, `${sizes.length} requests`);
 });
 
 test("enqueueMany creates nothing if an item is malformed", async (t) => {

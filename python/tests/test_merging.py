@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from support import HANG, Reply, eventually, jobs_in
 
-from carillon import _background, _merging
+from carillon import JobHandle, _background, _merging
 
 
 @pytest.fixture
@@ -105,6 +105,28 @@ def test_each_job_that_times_out_has_its_own_identity(app, proxy):
     errors = together(app, [app.job("a")] * 3)
     assert {(error.code, error.not_applied) for error in errors} == {("deadline_exceeded", False)}
     assert len({error.idempotency_key for error in errors}) == 3
+
+
+def test_a_stalled_shared_request_leaves_its_jobs_time_to_continue_alone(app, proxy):
+    app.job("a").enqueue()
+    app.client.aio._carillon_link().connection.timeout = 3
+    proxy.intercept = lambda call: proxy.closed.wait() and None if call.method == "BatchCreateJobs" else call.forward()
+    assert [type(handle) for handle in together(app, [app.job("a")] * 2)] == [JobHandle] * 2
+    assert batch_sizes(proxy) == [2]
+
+
+def test_jobs_that_are_being_retried_do_not_make_others_wait(app, proxy, monkeypatch):
+    monkeypatch.setattr(_merging, "_LINGER", 0.001)
+    proxy.intercept = lambda call: Reply(503, {"code": "unavailable"})
+    with ThreadPoolExecutor(2) as pool:
+        retried = [pool.submit(app.job("a", id=id).enqueue) for id in ("retried-1", "retried-2")]
+        try:
+            eventually(lambda: all(sum(body["job"]["id"] == f"retried-{n}" for body in proxy.bodies("CreateJob")) > 1 for n in (1, 2)))
+            proxy.intercept = lambda call: Reply(503, {"code": "unavailable"}) if "retried-" in str(call.body) else call.forward()
+            app.job("a").enqueue()
+        finally:
+            proxy.intercept = lambda call: call.forward()
+    assert all(call.result() for call in retried) and batch_sizes(proxy) == []
 
 
 def test_a_job_that_is_cancelled_before_it_is_sent_is_left_out(app, proxy):

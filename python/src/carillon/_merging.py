@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import copy
 import time
-from collections.abc import Awaitable
 from dataclasses import dataclass
 
 from ._connection import Connection, backoff, send_batch
@@ -47,11 +46,7 @@ class Merger:
         if "wait" in request:  # A batch cannot wait for results.
             return await self._connection.call("JobService/CreateJob", request)
         if self._in_flight < _FREE_REQUESTS:
-            self._in_flight += 1
-            try:
-                return await self._create_alone(request, deadline)
-            finally:
-                self._request_ended()
+            return await self._create_at_once(request)
         loop = asyncio.get_running_loop()
         self._pending.append(pending := _Pending(request, size_of(request), deadline, loop.create_future()))
         self._timer = self._timer or loop.call_later(min(_LINGER, self._connection.timeout / 10), self._flush)
@@ -61,8 +56,21 @@ class Merger:
         self._connection.budget.credit(0.1)
         return outcome
 
-    def _create_alone(self, request: Message, deadline: float) -> Awaitable[Message]:
-        return self._connection.call("JobService/CreateJob", request, timeout=deadline - time.monotonic())
+    async def _create_at_once(self, request: Message) -> Message:
+        """Only the first try counts as in flight, so that other jobs do not wait for this one's backoff."""
+        is_counted = True
+
+        def release(*_: object) -> None:
+            nonlocal is_counted
+            if is_counted:
+                is_counted = False
+                self._request_ended()
+
+        self._in_flight += 1
+        try:
+            return await self._connection.call("JobService/CreateJob", request, on_retry=release)
+        finally:
+            release()
 
     async def _continue_alone(self, request: Message, deadline: float, failure: CarillonError) -> Message:
         """Even a final error is checked, because a neighbour may have caused it, as an earlier job of the same sequence does."""
@@ -71,7 +79,7 @@ class Merger:
             raise failure
         await asyncio.sleep(delay)
         try:
-            return await self._create_alone(request, deadline)
+            return await self._connection.call("JobService/CreateJob", request, timeout=deadline - time.monotonic())
         except CarillonError as error:
             error.not_applied = error.not_applied and failure.not_applied
             raise
@@ -103,7 +111,11 @@ class Merger:
                 pending.outcome.set_result(outcome)
 
     async def _try(self, batch: list[_Pending]) -> list[Message | CarillonError]:
-        """Ends by the first job's deadline, which is the earliest. It tries other nodes, but leaves any backoff to the jobs."""
+        """Tries other nodes, but leaves any backoff to the jobs.
+
+        One stalled shard delays the whole response, so the jobs keep half of their time. The first job's deadline is the earliest.
+        """
+        deadline = (time.monotonic() + batch[0].deadline) / 2
         ambiguous = False
 
         def on_retry(failure: CarillonError, moves_on: bool) -> None:
@@ -111,7 +123,7 @@ class Merger:
             ambiguous = ambiguous or not failure.not_applied
 
         async def send(items: list[Message]) -> Message:
-            method, timeout = "JobService/BatchCreateJobs", batch[0].deadline - time.monotonic()
+            method, timeout = "JobService/BatchCreateJobs", deadline - time.monotonic()
             return await self._connection.call(method, {"items": items}, timeout=timeout, backs_off=False, on_retry=on_retry)
 
         def outcome_of(result: Message | CarillonError) -> Message | CarillonError:

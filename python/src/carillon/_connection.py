@@ -59,6 +59,8 @@ class Connection:
     def __init__(self, settings: Settings, *, for_worker: bool = False) -> None:
         self.timeout = settings.timeout
         self.budget = _RetryBudget()
+        self.claim_sent = math.inf
+        """When a claim was first sent since the worker reset this. Choosing and checking a node can make it much later than the call."""
         epoch = FailoverEpoch()
         self._failover = Failover([Node(url, settings, epoch) for url in settings.urls], spread=settings.spread)
         self._home = ""
@@ -122,6 +124,8 @@ class Connection:
             await asyncio.sleep(delay)
 
     async def _try(self, node: Node, method: str, request: Message, timeout: float, may_abandon: bool) -> Message:
+        if method in _CLAIMS:
+            self.claim_sent = min(self.claim_sent, time.monotonic())
         self._failover.watch(node)
         response = await node.post(f"carillon.v1.{method}", request, timeout, may_abandon=may_abandon)
         self._failover.succeeded(node, response)

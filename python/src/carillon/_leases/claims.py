@@ -7,11 +7,9 @@ import contextlib
 import logging
 import math
 import time
-from typing import Any
 
 from .._connection import TRY_TIMEOUT, Connection, backoff, item_results
-from .._node import Node, ServerTooOld, TLSError
-from .._settings import Settings
+from .._node import ServerTooOld, TLSError
 from .._wire import Message, new_key, parse_duration
 from ..errors import CarillonError
 from .channel import Config
@@ -30,23 +28,10 @@ _DENIALS = ("unauthenticated", "permission_denied")
 _FINAL = (*_DENIALS, "invalid_argument", "not_found", "failed_precondition", "unimplemented")
 
 
-class WorkerConnection(Connection):
-    """Notes when a claim is first sent, which may be long after the call: a node is chosen, and its version checked, before that."""
-
-    def __init__(self, settings: Settings) -> None:
-        super().__init__(settings, for_worker=True)
-        self.claim_sent = math.inf
-
-    async def _try(self, node: Node, method: str, *args: Any, **kwargs: Any) -> Message:
-        if method in (_CLAIM, _EXCHANGE):
-            self.claim_sent = min(self.claim_sent, time.monotonic())
-        return await super()._try(node, method, *args, **kwargs)
-
-
 class Claims:
     """A claim keeps its id until it has a response, so that a lost response loses no leases."""
 
-    def __init__(self, connection: WorkerConnection, config: Config, reporter: Reporter, prefetch: Prefetch) -> None:
+    def __init__(self, connection: Connection, config: Config, reporter: Reporter, prefetch: Prefetch) -> None:
         self.linger = 0.0
         """How many seconds free slots should wait for the others, so that short tasks share one exchange."""
         self.problem: str | None = None

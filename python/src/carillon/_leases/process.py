@@ -14,12 +14,13 @@ import time
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
+from .._connection import Connection
 from .._sources import TIMEOUT_TYPE, origin
 from .._wire import Message
 from ..errors import CarillonError, WorkerStuck
 from ..execution import Reason
 from .channel import Config, StartFailed, receive
-from .claims import Claims, WorkerConnection
+from .claims import Claims
 from .health import Health
 from .heartbeats import Heartbeats
 from .lease import UNSTARTED, Lease, failure
@@ -50,7 +51,7 @@ _MAX_UNREPORTED = 1000
 
 class _Manager:
     def __init__(self, config: Config, parent: Parent, tasks: Tasks) -> None:
-        connection = WorkerConnection(config.settings)
+        connection = Connection(config.settings, for_worker=True)
         self._config = config
         self._parent = parent
         self._tasks = tasks

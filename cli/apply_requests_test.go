@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"connectrpc.com/connect/v2"
+
 	"github.com/carillon-scheduler/carillon/node/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -100,6 +102,35 @@ func TestApplyKeepsTheOrderOfASequenceAfterATemporaryFailure(t *testing.T) {
 		first, second, third := strings.Index(exported, "job-000"), strings.Index(exported, "job-001"), strings.Index(exported, "job-002")
 		if !strings.Contains(got, "3 created") || first > second || second > third {
 			t.Errorf("apply says\n%s\nand the export has\n%s", got, exported)
+		}
+	})
+}
+
+func TestApplyCompletesThePausesOfAnInterruptedApply(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, interrupted := faulty.Start(t), true
+		server.Before(func(_ context.Context, call faulty.Call) error {
+			if calls := batched(call); interrupted && len(calls) > 0 && calls[0].GetPauseJob() != nil {
+				return connect.NewError(connect.CodeUnavailable, "lost")
+			}
+			return nil
+		})
+		file := jobsWith(2, "schedule: {every: 1h}\nstartPaused: true\npause: {reason: migration, until: 2050-01-01T00:00:00Z}")
+		if got := applied(t, server, file); !strings.Contains(got, "apply stopped") {
+			t.Fatalf("the first apply says\n%s", got)
+		}
+		interrupted = false
+		got := applied(t, server, strings.Replace(file, "every: 1h", "every: 2h", 1))
+		exported := session(t.Context(), server, words("jobs export"), nil)
+		if !strings.Contains(got, "1 updated, 1 unchanged") || strings.Count(exported, "2050-01-01") != 2 {
+			t.Errorf("the second apply says\n%s\nand the export has\n%s", got, exported)
+		}
+
+		applied(t, server, jobsWith(3, "schedule: {every: 1h}\nstartPaused: true"))
+		session(t.Context(), server, words("jobs pause job-002 --reason incident"), nil)
+		applied(t, server, jobsWith(3, "schedule: {every: 1h}\nstartPaused: true\npause: {reason: migration}"))
+		if got := session(t.Context(), server, words("jobs export"), nil); !strings.Contains(got, "incident") {
+			t.Errorf("apply has replaced an operator's pause:\n%s", got)
 		}
 	})
 }

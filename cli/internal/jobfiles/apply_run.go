@@ -88,10 +88,15 @@ func (s *step) take(ctx context.Context, api *caller) error {
 			return nil
 		}
 		if err == nil {
-			err = describePause(api, s.job.Pause, s.tenant(), s.id())
+			_, err = describePause(api, s.job.Pause, s.tenant(), s.id())
 		}
+	case actionUnchanged:
+		_, err = s.repairPause(api)
 	case actionUpdate:
-		_, err = api.putJob(&carillonv1.PutJobRequest{Id: s.id(), Job: s.job.Spec, ExpectedVersion: s.current.GetVersion()})
+		var version uint64
+		if version, err = s.repairPause(api); err == nil {
+			_, err = api.putJob(&carillonv1.PutJobRequest{Id: s.id(), Job: s.job.Spec, ExpectedVersion: version})
+		}
 	case actionDelete:
 		err = api.deleteJob(&carillonv1.DeleteJobRequest{Id: s.id(), Tenant: s.tenant(), ExpectedVersion: s.current.GetVersion()})
 		if errors.Is(err, client.ErrNotFound) {
@@ -116,6 +121,9 @@ func (s *step) record(ctx context.Context, err error) error {
 	}
 	if errors.Is(err, client.ErrInvalid) || errors.Is(err, client.ErrFailedPrecondition) || errors.Is(err, client.ErrAlreadyExists) {
 		return nil
+	}
+	if s.action == actionUnchanged {
+		return fmt.Errorf("pause job %s: %w", s.id(), err)
 	}
 	return fmt.Errorf("%s job %s: %w", s.action, s.id(), err)
 }

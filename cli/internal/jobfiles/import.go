@@ -180,7 +180,7 @@ func (im *importer) followUp(ctx context.Context, batch []importLine, results []
 	}
 	return inRounds(ctx, im.call.Client, open, output.Progress{}, func(api *caller, i int) error {
 		if result := &results[i]; result.Err == nil {
-			result.Err = describePause(api, batch[i].pause, result.Receipt.Tenant, result.Receipt.ID)
+			_, result.Err = describePause(api, batch[i].pause, result.Receipt.Tenant, result.Receipt.ID)
 		} else if isStored(api, batch[i].item.GetJob()) {
 			result.Err, result.Existed = nil, true
 		}

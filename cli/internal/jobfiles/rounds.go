@@ -123,14 +123,14 @@ func (c *caller) putJob(req *carillonv1.PutJobRequest) (*carillonv1.PutJobRespon
 	return res.GetPutJob(), err
 }
 
-func (c *caller) pauseJob(req *carillonv1.PauseJobRequest) error {
-	_, err := c.do(&carillonv1.BatchCall{Request: &carillonv1.BatchCall_PauseJob{PauseJob: req}})
-	return err
+func (c *caller) pauseJob(req *carillonv1.PauseJobRequest) (*carillonv1.Job, error) {
+	res, err := c.do(&carillonv1.BatchCall{Request: &carillonv1.BatchCall_PauseJob{PauseJob: req}})
+	return res.GetPauseJob().GetJob(), err
 }
 
-func (c *caller) resumeJob(req *carillonv1.ResumeJobRequest) error {
-	_, err := c.do(&carillonv1.BatchCall{Request: &carillonv1.BatchCall_ResumeJob{ResumeJob: req}})
-	return err
+func (c *caller) resumeJob(req *carillonv1.ResumeJobRequest) (*carillonv1.Job, error) {
+	res, err := c.do(&carillonv1.BatchCall{Request: &carillonv1.BatchCall_ResumeJob{ResumeJob: req}})
+	return res.GetResumeJob().GetJob(), err
 }
 
 func (c *caller) deleteJob(req *carillonv1.DeleteJobRequest) error {

@@ -1,16 +1,23 @@
 package rpc
 
 import (
+	"context"
 	"fmt"
+	"maps"
+	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/shard"
 )
@@ -55,9 +62,12 @@ func TestEachCallOfABatchHasItsOwnResult(t *testing.T) {
 		`{}`,
 		`{"deleteJob": {"id": "a"}}`,
 		`{"getExecution": {"id": "`+someExecution+`", "wait": "1s"}}`,
+		`{"getJob": {"id": "a", "stale": true}}`,
+		`{"getJob": {"id": "a", "maxStaleness": "1s"}}`,
 	))))
 	const want = "aborted invalid_argument:job.queue put_job get_job pause_job resume_job delete_job create_job preview_schedule not_found " +
-		"invalid_argument:request invalid_argument:idempotency_key invalid_argument:wait"
+		"invalid_argument:request invalid_argument:idempotency_key invalid_argument:wait " +
+		"invalid_argument:stale invalid_argument:max_staleness"
 	if got := summaryOf(res); got != want {
 		t.Fatalf("got  %s\nwant %s", got, want)
 	}
@@ -142,4 +152,32 @@ func TestTheCallsOfABatchAreGuardedLikeRequests(t *testing.T) {
 		t.Errorf("with a rate limit of one call, the response has %s", got)
 	}
 	g.as("viewer", "POST /v1/calls:batch", callsOf(get("mine")), 429)
+}
+
+func TestConcurrentNestedCallsAreChargedToTheMemoryBudget(t *testing.T) {
+	for _, req := range []proto.Message{getsOf(100, "missing"), shopSet(1, numberedIDs(100)...)} {
+		for free, most := range map[int64]int{limits.MaxInflightBytes / 2: 64, 2 << 20: 7} {
+			synctest.Test(t, func(t *testing.T) {
+				s := newScene(t, 1)
+				others := limits.MaxInflightBytes/2 - free
+				s.inflight.Resize(&call.Charge{Caller: busyCaller{}}, others, call.TierPage)
+				var mu sync.Mutex
+				started, nested := map[time.Time]int{}, s.Call
+				s.Call = func(ctx context.Context, req proto.Message, p call.Purpose) call.Outcome {
+					mu.Lock()
+					started[time.Now()]++
+					mu.Unlock()
+					time.Sleep(time.Millisecond)
+					return nested(ctx, req, p)
+				}
+				w := httptest.NewRecorder()
+				post(s, w, methodOf(req), must(proto.Marshal(req)))
+				widest := slices.Max(slices.Collect(maps.Values(started)))
+				if w.Code != 200 || widest > most || widest <= most/2 || s.memoryInUse() != others {
+					t.Errorf("%T with %d free bytes: status %d, %d calls at a time, %d bytes stay charged",
+						req, free, w.Code, widest, s.memoryInUse()-others)
+				}
+			})
+		}
+	}
 }

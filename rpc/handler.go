@@ -54,7 +54,7 @@ func assemble(opts Options) (*assembly, error) {
 		},
 		RequireLevel: a.services.level.RequireLevel, MaxPayloadBytes: opts.MaxPayloadBytes,
 	}, a.services.methods())
-	a.services.bulk.Call = a.server.Nested
+	a.services.bulk.Call, a.services.bulk.Reserve = a.server.Nested, a.server.ReserveNested
 	if err == nil && opts.MetricsPage != nil {
 		a.server.MountMetrics(opts.MetricsPage)
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -81,17 +82,76 @@ func TestADryRunOfAScheduleSetChangesNothing(t *testing.T) {
 	wantCode(t, err, connect.CodeInvalidArgument)
 }
 
+// syncToEnd follows the resume tokens, and returns the number of requests.
+func syncToEnd(t *testing.T, service *bulk.Service, req *carillonv1.SyncSchedulesRequest) (requests int) {
+	for requests = 1; requests < 100; requests++ {
+		if req.ResumeToken = must(service.SyncSchedules(t.Context(), req)).ResumeToken; req.ResumeToken == "" {
+			return requests
+		}
+	}
+	t.Fatal("the sync makes no progress")
+	return 0
+}
+
+func TestASlowScheduleSetIsCheckedAndWrittenOverSeveralRequests(t *testing.T) {
+	s, ids := newScene(t, 2), numberedIDs(130)
+	s.TimeSlice = 0
+	invalid := shopSet(1, ids...)
+	invalid.Jobs[129].Queue = "a b"
+	for range 2 {
+		invalid.ResumeToken = must(s.SyncSchedules(t.Context(), invalid)).ResumeToken
+	}
+	_, err := s.SyncSchedules(t.Context(), invalid)
+	wantCode(t, err, connect.CodeInvalidArgument)
+	dry := shopSet(1, ids...)
+	dry.ValidateOnly = true
+	if n := syncToEnd(t, s.bulkHandlers, dry); n != 3 || s.b.commands != 0 {
+		t.Errorf("a dry run takes %d requests, and there are %d commands", n, s.b.commands)
+	}
+	for _, token := range []string{"write.0", "prune.", "check.130", "check.-1", "x"} {
+		dry.ResumeToken = token
+		_, err := s.SyncSchedules(t.Context(), dry)
+		wantCode(t, err, connect.CodeInvalidArgument)
+	}
+	if n := syncToEnd(t, s.bulkHandlers, shopSet(1, ids...)); n != 5 || s.b.commands != len(ids)+1 {
+		t.Errorf("the sync takes %d requests and %d commands", n, s.b.commands)
+	}
+}
+
+func TestAnOvertakenSyncThatFailsDeletesTheJobsThatItCreated(t *testing.T) {
+	s := newScene(t, 1)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	overtake := sync.OnceFunc(func() { must(s.SyncSchedules(t.Context(), shopSet(3, "a"))) })
+	slow := *s.bulkHandlers
+	slow.Call = func(ctx context.Context, req proto.Message, p call.Purpose) call.Outcome {
+		put, ok := req.(*carillonv1.PutJobRequest)
+		if err := ctx.Err(); err != nil && !ok {
+			return call.Outcome{Err: err}
+		}
+		if !ok || put.ValidateOnly || put.Id == "carillon.schedules.shop" {
+			return s.Call(ctx, req, p)
+		}
+		overtake()
+		outcome := s.Call(context.WithoutCancel(ctx), req, p)
+		if put.Id == "unconfirmed" {
+			cancel()
+			return call.Outcome{Err: context.Canceled}
+		}
+		return outcome
+	}
+	_, err := slow.SyncSchedules(ctx, shopSet(2, "a", "confirmed", "unconfirmed"))
+	if got := s.members(); err == nil || got != "a3" {
+		t.Errorf("after the error %v, the set has %s", err, got)
+	}
+}
+
 func TestALongPruneOfAScheduleSetIsResumed(t *testing.T) {
 	s := newScene(t, 2)
 	must(s.SyncSchedules(t.Context(), shopSet(1, numberedIDs(1100)...)))
 	s.TimeSlice = 0
-	req := shopSet(2, "a")
-	req.ResumeToken = must(s.SyncSchedules(t.Context(), req)).ResumeToken
-	if req.ResumeToken == "" {
+	if syncToEnd(t, s.bulkHandlers, shopSet(2, "a")) == 1 {
 		t.Fatal("one page has pruned the whole set")
-	}
-	for req.ResumeToken != "" {
-		req.ResumeToken = must(s.SyncSchedules(t.Context(), req)).ResumeToken
 	}
 	if got := s.members(); got != "a2" {
 		t.Errorf("the set has %.100s", got)
@@ -112,28 +172,32 @@ func syncInParts(t *testing.T, service *bulk.Service, version uint64, ids []stri
 
 func TestTheNewerScheduleSetWinsWhereverASyncStalls(t *testing.T) {
 	declared := map[uint64][]string{2: {"x", "c", "a", "b"}, 3: {"a", "c", "d"}}
-	for _, inParts := range []bool{false, true} {
+	for _, way := range []string{"at once", "in parts", "resumed"} {
 		for stalled, other := range map[uint64]uint64{2: 3, 3: 2} {
 			for position := int32(1); ; position++ {
 				s := newScene(t, 2)
 				must(s.SyncSchedules(t.Context(), shopSet(1, "a", "b", "d")))
 				var calls atomic.Int32
-				slow := &bulk.Service{TimeSlice: time.Hour, Call: func(ctx context.Context, req proto.Message, p call.Purpose) call.Outcome {
+				slow := &bulk.Service{TimeSlice: time.Hour, Reserve: s.Reserve}
+				slow.Call = func(ctx context.Context, req proto.Message, p call.Purpose) call.Outcome {
 					if calls.Add(1) == position {
 						must(s.SyncSchedules(t.Context(), shopSet(other, declared[other]...)))
 					}
 					return s.Call(ctx, req, p)
-				}}
-				if inParts {
+				}
+				if way == "resumed" { // one job in each request
+					slow.TimeSlice, slow.Reserve = 0, func(context.Context, int, int) bool { return false }
+				}
+				if way == "in parts" {
 					syncInParts(t, slow, stalled, declared[stalled])
 				} else {
-					must(slow.SyncSchedules(t.Context(), shopSet(stalled, declared[stalled]...)))
+					syncToEnd(t, slow, shopSet(stalled, declared[stalled]...))
 				}
 				if calls.Load() < position {
 					break
 				}
 				if got := s.members(); got != "a3 c3 d3" {
-					t.Errorf("version %d stalled at call %d (in parts: %t): the set has %s", stalled, position, inParts, got)
+					t.Errorf("version %d stalled at call %d (%s): the set has %s", stalled, position, way, got)
 				}
 			}
 		}

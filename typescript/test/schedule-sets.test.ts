@@ -1,9 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Carillon, Code, cron, every, Kind, syncSchedules } from "@carillon-scheduler/client";
+import { JobService } from "@carillon-scheduler/client/v1";
 import { ConnectError } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
-import { startVirtualServer } from "./server.js";
+import { nodeWith, startVirtualServer } from "./server.js";
 
 const server = await startVirtualServer();
 const { client } = server;
@@ -16,7 +17,10 @@ function sync(tenant: string, version: number, ids: string, via = client): Promi
 /** Returns the jobs of all sets, each as its id and its set's version. */
 async function stored(tenant: string): Promise<string> {
   const { jobs } = await client.jobs.listJobs({ tenant, label: ["carillon/schedule-set"] });
-  return jobs.map(({ id, labels }) => `${id}${labels["carillon/schedule-version"]}`).sort().join(" ");
+  return jobs
+    .map(({ id, labels }) => `${id}${labels["carillon/schedule-version"]}`)
+    .sort()
+    .join(" ");
 }
 
 test("an old version changes nothing until the marker is deleted", async (t) => {
@@ -68,7 +72,11 @@ test("a large set takes few requests", async (t) => {
   const counted = intercepted(() => requests++);
   t.after(() => counted.close());
   const many = Object.fromEntries(Array.from({ length: 2000 }, (_, i) => [`job-${i}`, hourly]));
-  for (const [version, jobs] of [[1, many], [1, many], [2, { a: hourly }]] as const) {
+  for (const [version, jobs] of [
+    [1, many],
+    [1, many],
+    [2, { a: hourly }],
+  ] as const) {
     requests = 0;
     await syncSchedules(counted, "shop", jobs, { version, tenant: "large" });
     assert.ok(requests <= 10, `${requests} requests`);
@@ -88,4 +96,21 @@ test("a set that is too large for a proxy is sent in parts", async (t) => {
   assert.equal(await stored("parts"), "a1 b1 c1 d1 e1");
   await sync("parts", 2, "abcx", limited);
   assert.equal(await stored("parts"), "a2 b2 c2 x2");
+});
+
+test("a sync continues from its resume token", async (t) => {
+  const received: string[] = [];
+  const tokens = ["first", "second"];
+  const node = nodeWith((router) =>
+    router.service(JobService, {
+      syncSchedules({ jobs, resumeToken }) {
+        received.push(`${jobs.length} ${resumeToken}`);
+        return { resumeToken: tokens.shift() ?? "" };
+      },
+    }),
+  );
+  const resumed = new Carillon([node]);
+  t.after(() => resumed.close());
+  assert.equal(await sync("", 1, "ab", resumed), true);
+  assert.deepEqual(received, ["2 ", "2 first", "2 second"]);
 });

@@ -30,3 +30,17 @@ func (s *Server) Nested(ctx context.Context, req proto.Message, purpose call.Pur
 	}
 	return call.Outcome{Err: err}
 }
+
+// ReserveNested charges the request of ctx for its response so far and for some concurrent nested calls, instead of its earlier page. It
+// reports whether the budget allowed it. Each call may read a job with the largest payload. The first is free, like a request's own read.
+func (s *Server) ReserveNested(ctx context.Context, responseBytes, calls int) bool {
+	c, ok := ctx.Value(exchangeKey{}).(*exchange)
+	if !ok { // the handler was called directly
+		return true
+	}
+	if c.page.budget == nil { // the call has no page
+		c.page = s.newPageMemory(c, call.TierPage)
+	}
+	size := responseBytes*pageCopies + (calls-1)*(s.cfg.MaxPayloadBytes+unchargedPageBytes)
+	return c.page.budget.Resize(&c.page.charge, int64(size), c.page.tier)
+}

@@ -38,6 +38,10 @@ type pageMemory struct {
 	refused int
 }
 
+func (s *Server) newPageMemory(c *exchange, tier call.Tier) pageMemory {
+	return pageMemory{budget: s.cfg.Memory, tier: tier, charge: call.Charge{Caller: c.Transfer, Identity: c.body.charge.Identity}}
+}
+
 // reserve charges a page of this size instead of any earlier one. It fails with errNoMemory.
 func (p *pageMemory) reserve(size int) error {
 	if size <= unchargedPageBytes {
@@ -86,7 +90,7 @@ func (s *Server) paged(facts *callspec.Call, handle call.Handler) call.Handler {
 	}
 	return func(ctx context.Context, req proto.Message) (proto.Message, error) {
 		c := ctx.Value(exchangeKey{}).(*exchange)
-		c.page = pageMemory{budget: s.cfg.Memory, tier: tier, charge: call.Charge{Caller: c.Transfer, Identity: c.body.charge.Identity}}
+		c.page = s.newPageMemory(c, tier)
 		ctx = reads.WithMemory(ctx, c.page.reserve)
 		var deadline time.Time
 		for warnings := len(c.call.Warnings); ; c.call.Warnings = c.call.Warnings[:warnings] {

@@ -6,7 +6,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/internal/api/callspec"
 	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
@@ -22,10 +21,12 @@ func (s *Service) BatchCalls(ctx context.Context, req *carillonv1.BatchCallsRequ
 	}
 	res, end := &carillonv1.BatchCallsResponse{}, time.Now().Add(s.TimeSlice)
 	free, largest := limits.MaxPageBytes, 1
+	defer func() { s.Reserve(ctx, limits.MaxPageBytes-free, 1) }() // only the response remains
 	// The first call runs alone, so that it does not compete with the others for a rate limit, and every response makes progress.
-	for width := 1; ; width = min(max(free/largest, 1), maxConcurrent) {
+	for desired := 1; ; desired = max(free/largest, 1) {
 		left := req.Calls[len(res.Results):]
-		outcomes := concurrently(left[:min(width, len(left))], func(c *carillonv1.BatchCall) call.Outcome { return s.make(ctx, c) })
+		width := s.reserveGroup(ctx, limits.MaxPageBytes-free, min(desired, len(left)))
+		outcomes := concurrently(left[:width], func(c *carillonv1.BatchCall) call.Outcome { return s.make(ctx, c) })
 		for i, outcome := range outcomes {
 			isFirst := len(res.Results) == 0
 			if isTemporary(outcome.Err) {
@@ -60,13 +61,25 @@ func (s *Service) make(ctx context.Context, c *carillonv1.BatchCall) call.Outcom
 		return call.Outcome{Err: apierror.InvalidField("request", "is required")}
 	}
 	req := c.ProtoReflect().Get(field).Message().Interface()
-	if poll, ok := req.(interface{ GetWait() *durationpb.Duration }); ok && poll.GetWait() != nil {
-		return call.Outcome{Err: apierror.InvalidField("wait", "cannot be used in a batch")}
+	if name := unsupportedField(req); name != "" {
+		return call.Outcome{Err: apierror.InvalidField(name, "cannot be used in a batch")}
 	}
 	if !callspec.ForRequest(req).IsSafeToRetry(req) && !c.GetPutJob().GetValidateOnly() {
 		return call.Outcome{Err: apierror.InvalidField("idempotency_key", "is required in a batch, because a call may have to be repeated")}
 	}
 	return s.Call(ctx, req, call.ForCaller)
+}
+
+// unsupportedField returns the name of a field of req that only a single call may set, or "". A wait would delay the other calls, and a
+// result has no header for the age of a stale read.
+func unsupportedField(req proto.Message) string {
+	m := req.ProtoReflect()
+	for _, name := range []protoreflect.Name{"wait", "stale", "max_staleness"} {
+		if field := m.Descriptor().Fields().ByName(name); field != nil && m.Has(field) {
+			return string(name)
+		}
+	}
+	return ""
 }
 
 func resultOf(c *carillonv1.BatchCall, outcome call.Outcome) *carillonv1.BatchCallResult {

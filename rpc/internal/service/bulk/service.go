@@ -24,8 +24,21 @@ const DefaultTimeSlice = 2 * time.Second
 type Service struct {
 	// Call makes a nested call for the caller of ctx. It is safe for concurrent use.
 	Call func(ctx context.Context, req proto.Message, purpose call.Purpose) call.Outcome
+	// Reserve charges the node's memory budget for a response of this size and for this many concurrent nested calls, instead of the
+	// request's earlier reservation. It reports whether the budget allowed it.
+	Reserve func(ctx context.Context, responseBytes, calls int) bool
 	// TimeSlice is how long a request continues with work that a further request can resume.
 	TimeSlice time.Duration
+}
+
+// reserveGroup reserves memory for a group of concurrent calls, and returns its width: at most desired, and fewer if memory is short. One
+// call is always allowed, because it takes no more memory than a request of its own.
+func (s *Service) reserveGroup(ctx context.Context, responseBytes, desired int) int {
+	width := min(desired, maxConcurrent)
+	for !s.Reserve(ctx, responseBytes, width) && width > 1 {
+		width /= 2
+	}
+	return width
 }
 
 // concurrently calls do for each item, and returns the results in the same order.

@@ -77,7 +77,7 @@ export class Carillon {
   readonly access: Client<typeof AccessService>;
   readonly audit: Client<typeof AuditService>;
   readonly backlog: Client<typeof BacklogService>;
-  readonly batches: Client<typeof BatchService>;
+  readonly batch: Client<typeof BatchService>;
   readonly activity: Client<typeof ActivityService>;
   readonly events: Client<typeof EventService>;
   readonly backups: Client<typeof BackupService>;
@@ -111,7 +111,7 @@ export class Carillon {
     this.access = createClient(AccessService, transport);
     this.audit = createClient(AuditService, transport);
     this.backlog = createClient(BacklogService, transport);
-    this.batches = createClient(BatchService, transport);
+    this.batch = createClient(BatchService, transport);
     this.activity = createClient(ActivityService, transport);
     this.events = createClient(EventService, transport);
     this.backups = createClient(BackupService, transport);

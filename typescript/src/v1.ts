@@ -4,6 +4,7 @@ export * from "./gen/carillon/v1/activity_service_pb.js";
 export * from "./gen/carillon/v1/audit_service_pb.js";
 export * from "./gen/carillon/v1/backlog_service_pb.js";
 export * from "./gen/carillon/v1/backup_service_pb.js";
+export * from "./gen/carillon/v1/batch_service_pb.js";
 export * from "./gen/carillon/v1/cluster_service_pb.js";
 export * from "./gen/carillon/v1/errors_pb.js";
 export * from "./gen/carillon/v1/event_service_pb.js";

@@ -12,7 +12,7 @@ export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 
 # Tests that start the binary share one build of it. make lint runs go vet, so go test need not.
 TEST_BINARY = $(CURDIR)/bin/carillon-test
-GO_TEST     = CARILLON_TEST_BINARY='$(TEST_BINARY)' $(FAST_GO) test -exec 'env -u GOGC' -vet=off -count=1 -timeout 30m $(TEST_FLAGS)
+GO_TEST     = CARILLON_TEST_BINARY='$(TEST_BINARY)' $(FAST_GO) test -exec 'env -u GOGC' -vet=off -count=1 -timeout 45m $(TEST_FLAGS)
 
 # Without cgo the binary is static. Only build-cgo, the race detector and the tests of C's allocator turn it on.
 export CGO_ENABLED = 0

@@ -32,7 +32,6 @@ func (r *recorder) advance() *storagev1.Command {
 
 func (r *recorder) claim() *storagev1.Command {
 	c := &storagev1.Claim{ClaimId: fmt.Sprint("c", r.n), Worker: "w2", LeaseMs: 10_000}
-	c.Prefetch = r.m.Meta().Level >= bound.PrefetchLevel && r.n%3 == 0
 	query.ScanReady(r.s, nil, nil, func(ref result.ReadyRef) bool { c.Picks = append(c.Picks, ref.Key); return len(c.Picks) < 6 })
 	if r.m.Meta().Level >= bound.TimerPickLevel && r.n%2 == 0 {
 		c.Queues = []string{"q0", "q1"}

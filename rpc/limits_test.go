@@ -559,6 +559,8 @@ func limitEdges() map[string][]edge {
 			&carillonv1.PurgeDeadLettersRequest{ExecutionIds: ids(1001)})},
 		"claim": {callEdge("max_executions", (*testServer).Claim, claimOf(func(r *carillonv1.ClaimRequest) { r.MaxExecutions = 1000 }),
 			claimOf(func(r *carillonv1.ClaimRequest) { r.MaxExecutions = 1001 }))},
+		"claim_prefetch": {callEdge("prefetch", (*testServer).Claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Prefetch = 1 }),
+			claimOf(func(r *carillonv1.ClaimRequest) { r.MaxExecutions, r.Prefetch = 2, 3 }))},
 		"claim_queues": {
 			callEdge("queues", (*testServer).Claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Queues = strings.Split(chars(64), "") }),
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Queues = strings.Split(chars(65), "") })),

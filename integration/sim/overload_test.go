@@ -11,7 +11,8 @@ import (
 func TestOverloadAloneMissesNoJobAndDelaysNoOtherTimer(t *testing.T) {
 	testtier.Slow(t)
 	var total Report
-	for seed := range uint64(4) {
+	// About one seed in eight has a job that waits long enough.
+	for seed := uint64(0); seed < 4 || seed < 60 && total.Count(keptFromMissing) == 0; seed++ {
 		r, err := Run(Config{Seed: seed, Steps: 15_000, Quiet: true, Saturated: true, SmallLimits: seed%2 == 0, Workflows: seed >= 2})
 		if err != nil {
 			t.Errorf("seed %d: %v", seed, err)

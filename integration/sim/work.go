@@ -68,9 +68,7 @@ func (w *crew) completeAndClaim(j job, done *storagev1.Completion) {
 	ctx := backend.WithConcurrentPoll(context.Background(), polled)
 	w.tryAt(ctx, n, request{j.shard, w.completion(j, done), func() uint32 { return w.c.home(j) }, func(result.Result) {}})
 	k := w.newClaim(done.Worker)
-	if !w.c.cfg.Saturated { // those workers are meant to be too slow
-		k.prefetch = min(k.max, w.claims%4)
-	}
+	k.prefetch = min(k.max, w.claims%4)
 	w.claimAt(claimAttempt{n, 0, polled}, k, true, w.workAll)
 }
 

@@ -134,6 +134,7 @@ func fill(t *testing.T, v reflect.Value) {
 func TestEveryFieldOfAResultTravels(t *testing.T) {
 	var full result.Result
 	fill(t, reflect.ValueOf(&full).Elem())
+	full.UnprefetchableQueue = "" // only the leader's own dispatcher prefetches
 	got := carried(t, shard.Outcome{Result: full})
 	if got.Err != nil {
 		t.Fatal(got.Err)

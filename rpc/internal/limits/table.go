@@ -127,6 +127,7 @@ var Table = []Section{
 	}},
 	{"Claims", []Limit{
 		{"claim", "`max_executions`", "1 to 1,000", "1", ""},
+		{"claim_prefetch", "`prefetch`", "`max_executions`; `wait` must be 0", "0", ""},
 		{"claim_bytes", "`max_bytes`, the total size of a claim's leases", "32 MiB; the first lease may exceed it", "3 MiB", ""},
 		{"claim_queues", "`queues`", "1 to 64", "", ""},
 		{"claim_weights", "`weights` of a claim", "1 to 1,000, only for queues listed in the claim", "1", ""},

@@ -270,7 +270,7 @@ lint-width: ## Check that new source files have no line of more than 140 columns
 
 lint-ts-format: typescript/node_modules ## Check that new TypeScript files are formatted with Prettier
 	@$(call sources,'*.ts') | $(PRETTIER) --list-different --ignore-path /dev/null | \
-	  .ci/allow-old-files .prettierignore 70 'is not formatted: run make fmt-ts'
+	  .ci/allow-old-files .prettierignore 69 'is not formatted: run make fmt-ts'
 
 lint-python: ## Run ruff and mypy on the Python SDK and its program for test-sdks
 	cd python && ruff check --no-cache --config pyproject.toml . ../integration/sdk ../integration/bench/features

@@ -116,7 +116,7 @@ func (c *cluster) prepare(ctx context.Context) ([]string, error) {
 	}
 	c.tls = &tls.Config{RootCAs: x509.NewCertPool()}
 	c.tls.RootCAs.AppendCertsFromPEM(authority)
-	key, err := age.GenerateX25519Identity()
+	key, err := age.GenerateHybridIdentity()
 	if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,9 @@ type runner struct {
 	steps   []step
 	records records
 	// all runs the suites that have a record too.
-	all     bool
+	all bool
+	// only is a part of the names of the steps to run after the setup. It is empty for all of them.
+	only    string
 	execute func(context.Context, step) outcome
 	// tools describes the installed tools. It is called after the setup, which installs them.
 	tools func(context.Context) (string, error)
@@ -61,7 +63,7 @@ func (r *runner) run(ctx context.Context) error {
 
 func (r *runner) runLane(ctx context.Context, l lane, run func(step)) {
 	for _, s := range r.steps {
-		if s.lane == l && ctx.Err() == nil {
+		if s.lane == l && (l == setup || strings.Contains(s.name, r.only)) && ctx.Err() == nil {
 			run(s)
 		}
 	}

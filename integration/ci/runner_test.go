@@ -15,6 +15,7 @@ import (
 type machine struct {
 	*testing.T
 	root, tools string
+	only        string
 	records     records
 	// during is called for each step that runs, and its error fails the step.
 	during func(step) error
@@ -66,7 +67,7 @@ func (m *machine) run(all bool) []string {
 	var ran []string
 	var out strings.Builder
 	r := &runner{
-		root: m.root, steps: steps, records: m.records, all: all, out: &out,
+		root: m.root, steps: steps, records: m.records, all: all, only: m.only, out: &out,
 		tools: func(context.Context) (string, error) { return m.tools, nil },
 		execute: func(_ context.Context, s step) outcome {
 			mu.Lock()
@@ -80,7 +81,7 @@ func (m *machine) run(all bool) []string {
 	var suites []string
 	for _, s := range steps {
 		switch didRun := slices.Contains(ran, s.name); {
-		case s.always && !didRun:
+		case s.always && !didRun && (m.only == "" || s.lane == setup):
 			m.Errorf("%s did not run", s.name)
 		case !s.always && didRun:
 			suites = append(suites, s.name)
@@ -269,5 +270,18 @@ func TestACommandsStatusAndOutputAreKept(t *testing.T) {
 	}
 	if got := execute(t.Context(), "true"); got.err != nil {
 		t.Errorf("a passing command gave %+v", got)
+	}
+}
+
+func TestOnlyTheNamedSuitesRunAndAreRecorded(t *testing.T) {
+	t.Parallel()
+	m := newMachine(t)
+	m.only = "Python"
+	if ran := m.run(false); !slices.Equal(ran, []string{"Python SDK"}) {
+		t.Errorf("these suites ran: %v", ran)
+	}
+	m.only = ""
+	if ran := m.run(false); slices.Contains(ran, "Python SDK") || !slices.Contains(ran, "TypeScript SDK") {
+		t.Errorf("the full run afterwards had %v", ran)
 	}
 }

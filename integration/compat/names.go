@@ -30,6 +30,7 @@ var userPages = []string{"README.md", "python/README.md", "typescript/README.md"
 // release is recorded.
 var coincidences = []string{
 	"go CompleteExecution", "go HeartbeatExecution", "go attempt_timeout", // names of the API, which the check of the schemas covers
+	"py ListJobs", "ts getJob", // likewise
 	"go Table",                // SQLAlchemy's class
 	"go Timestamp", "ts Host", // HTTP headers
 	"ts Name", // a field in the Go SDK

@@ -61,7 +61,7 @@ var plantedWorkflowFaults = []plantedFault{
 	{"SequenceIgnored", Faults{SequenceIgnored: true}, "O1: ", 1},
 	{"StepOrderIgnored", Faults{StepOrderIgnored: true}, "F1: ", 1},
 	{"ParallelismIgnored", Faults{ParallelismIgnored: true}, "F2: ", 1},
-	{"RequeueRepeatsItems", Faults{RequeueRepeatsItems: true}, "F3: ", 2},
+	{"RequeueRepeatsItems", Faults{RequeueRepeatsItems: true}, "F3: ", 4},
 	{"LastStepLost", Faults{LastStepLost: true}, "F4: ", 1},
 }
 
